@@ -6,7 +6,7 @@ use rustls::crypto::{CryptoProvider, SupportedKxGroup, ring};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::version::{TLS12, TLS13};
-use rustls::{ClientConfig, NamedGroup, RootCertStore, ServerConfig, SupportedProtocolVersion};
+use rustls::{ClientConfig, NamedGroup, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 use security::{KeyEntry, KeyStore, Secret, StoreKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -122,8 +122,11 @@ impl TlsSettings {
         let mut provider = crypto();
         if !self.cipher_suites.is_empty() {
             // Java's names are the standard's; rustls says which version the newer ones belong to.
-            let name = |suite: &rustls::SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
-            provider.cipher_suites.retain(|suite| self.cipher_suites.contains(&name(suite)));
+            let name = |suite: &SupportedCipherSuite| format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");
+            let place =
+                |suite: &SupportedCipherSuite| self.cipher_suites.iter().position(|named| *named == name(suite));
+            provider.cipher_suites.retain(|suite| place(suite).is_some());
+            provider.cipher_suites.sort_by_key(place);
             if provider.cipher_suites.is_empty() {
                 let known: Vec<String> = crypto().cipher_suites.iter().map(name).collect();
                 return Err(format!("ssl.cipher.suites names none that there is: {}", known.join(", ")));
@@ -169,8 +172,12 @@ impl TlsSettings {
     reason = "the other provider takes longer to build than the rest of the node, and needs a C++ tree"
 )]
 fn crypto() -> CryptoProvider {
-    // The provider begins with P-384, which costs ten times as much in a handshake.
-    CryptoProvider { kx_groups: [QUICK, &[SECP384R1]].concat(), ..ring::default_provider() }
+    let mut provider = ring::default_provider();
+    // It begins with P-384, which costs ten times as much in a handshake.
+    provider.kx_groups = [QUICK, &[SECP384R1]].concat();
+    // AES-256 comes first there. AES-128 is as safe for decades, and takes less time for each byte.
+    provider.cipher_suites.sort_by_key(|suite| !format!("{:?}", suite.suite()).contains("AES_128"));
+    provider
 }
 
 fn key_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, String> {
@@ -265,7 +272,10 @@ fn with_curves(settings: &TlsSettings, curves: &[&'static dyn SupportedKxGroup])
     let (chain, key) = settings.key()?.ok_or(
         "TLS needs a certificate with its key: name them with ssl.keystore.location (`thalweg security init` makes them)",
     )?;
-    builder.with_single_cert(chain, key).map_err(|error| unusable(&error))
+    let mut config = builder.with_single_cert(chain, key).map_err(|error| unusable(&error))?;
+    // The order of `ssl.cipher.suites` counts, as with Java's servers.
+    config.ignore_client_order = true;
+    Ok(config)
 }
 
 /// The configuration of a client.

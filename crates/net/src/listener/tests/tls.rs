@@ -95,6 +95,23 @@ async fn a_handshake_takes_one_hello_and_a_quick_curve() {
     .await;
 }
 
+/// Java's clients and OpenSSL's name AES-256 first, which takes longer for each byte.
+#[tokio::test]
+async fn the_listener_chooses_the_cipher() {
+    let folder = Scratch::new("tls-cipher");
+    Authority::new().write(&folder);
+    let both = ("ssl.cipher.suites", "TLS_AES_256_GCM_SHA384,TLS_AES_128_GCM_SHA256");
+    let client = TlsClient::new(settings(&folder, None, &[both])).expect("the files are in order");
+    for (named, chosen) in [(&[][..], "TLS13_AES_128_GCM_SHA256"), (&[both], "TLS13_AES_256_GCM_SHA384")] {
+        serving(secured(&folder, named), Rc::new(Script::default()), async |running: Running| {
+            let stream = client.connect("localhost", running.connect().await).await.expect("TLS begins");
+            let suite = stream.get_ref().1.negotiated_cipher_suite().expect("they agreed on one").suite();
+            assert_eq!(format!("{suite:?}"), chosen);
+        })
+        .await;
+    }
+}
+
 #[expect(deprecated, reason = "the provider that the node has")]
 fn with_one_curve(folder: &Path, version: &'static SupportedProtocolVersion) -> Arc<ClientConfig> {
     let mut roots = rustls::RootCertStore::empty();
