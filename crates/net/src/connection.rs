@@ -221,7 +221,8 @@ impl<S: Service> Connection<S> {
                     _ => {}
                 }
             }
-            if self.pace.is_over {
+            // Between the slices of a large answer, other connections may have got requests.
+            if self.pace.is_over || (give_way && self.output.is_in_file()) {
                 after_the_sockets(cx);
                 return Poll::Pending;
             }
@@ -358,7 +359,7 @@ impl<S: Service> Connection<S> {
             Slot::Ready(outgoing) if self.replies.is_empty() => self.output.push(outgoing, &*self.wiring.service),
             Slot::Ready(outgoing) => {
                 self.ready_bytes += outgoing.wire_len();
-                self.ready_held += outgoing.bytes.len();
+                self.ready_held += outgoing.held();
                 self.replies.push_back(Slot::Ready(outgoing));
             }
             slot => self.replies.push_back(slot),
@@ -373,7 +374,7 @@ impl<S: Service> Connection<S> {
                 Slot::Close(_) => break,
                 Slot::Ready(outgoing) => {
                     self.ready_bytes -= outgoing.wire_len();
-                    self.ready_held -= outgoing.bytes.len();
+                    self.ready_held -= outgoing.held();
                     std::mem::take(outgoing)
                 }
                 Slot::Waiting(pending) => match pending.as_mut().poll(cx) {

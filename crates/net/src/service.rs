@@ -168,6 +168,12 @@ impl Outgoing {
         field.copy_from_slice(&told.max(wait_ms).to_be_bytes());
     }
 
+    /// Bytes that it keeps in this process's memory.
+    pub(crate) fn held(&self) -> usize {
+        let held = self.files.iter().filter(|piece| piece.file.held(piece.position).is_some());
+        self.bytes.len() + held.map(|piece| piece.len).sum::<usize>()
+    }
+
     /// Bytes on the wire.
     #[must_use]
     pub fn wire_len(&self) -> usize {
@@ -194,6 +200,13 @@ pub trait SendFile: fmt::Debug + Send + Sync {
     /// Lets `send` send some of the kernel's file, and returns how many bytes it has sent. `None`, without a call of
     /// it, makes the connection copy with [`SendFile::read_at`].
     fn with_fd(&self, send: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>>;
+
+    /// The bytes from `position` on that this process holds side by side, to be sent as they are; `None` for a file of
+    /// the kernel's.
+    fn held(&self, position: u64) -> Option<&[u8]> {
+        let _ = position;
+        None
+    }
 
     /// Whether a range can be sent without waiting for a device.
     fn is_in_memory(&self, position: u64, len: usize) -> bool {

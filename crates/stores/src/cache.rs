@@ -1,9 +1,16 @@
 //! A cache with a bound in bytes. The first caller loads a value; all others that ask for it meanwhile wait for that.
+//!
+//! Consumers read forwards, so the value that was used last is often the one that is needed least. A reader therefore
+//! says when it is done with a value, and such values go first. A value that is only wanted ahead never displaces one
+//! that a reader is in the middle of: else many readers would evict each other's chunks, and fetch each many times.
 
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::OnceCell;
+
+/// A value counts as abandoned after so many look-ups of others. A fetch makes about four for each of its partitions.
+const ABANDONED_AFTER: u64 = 512;
 
 /// Values by key, the ones that were used last.
 #[derive(Debug)]
@@ -24,6 +31,8 @@ struct Slot<V> {
     cell: Arc<OnceCell<V>>,
     bytes: usize,
     used: u64,
+    /// Its last reader is done with it.
+    is_spent: bool,
 }
 
 impl<K: Ord + Clone, V> Cache<K, V> {
@@ -31,30 +40,68 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         Self { bytes_max, state: Mutex::new(State { slots: BTreeMap::new(), bytes: 0, uses: 0 }) }
     }
 
-    /// The place of a value that takes `bytes`, empty when it has to be loaded. Others that were not used for longest
-    /// go for it; this one stays even when it is larger than the cache, until the next one is asked for.
+    /// The place of a value that takes `bytes`, empty when it has to be loaded. Others go for it, first the spent ones
+    /// and then those that were not used for longest. This one stays even when it is larger than the cache, until the
+    /// next one is asked for.
     pub(crate) fn slot(&self, key: &K, bytes: usize) -> Arc<OnceCell<V>> {
         let mut state = self.state.lock();
         state.uses += 1;
         let used = state.uses;
         if let Some(slot) = state.slots.get_mut(key) {
-            slot.used = used;
+            (slot.used, slot.is_spent) = (used, false);
             return Arc::clone(&slot.cell);
         }
-        while state.bytes + bytes > self.bytes_max {
-            let oldest = state.slots.iter().min_by_key(|(_, slot)| slot.used).map(|(key, _)| key.clone());
-            let Some(slot) = oldest.and_then(|key| state.slots.remove(&key)) else { break };
-            state.bytes -= slot.bytes;
+        self.drop_spent(&mut state, bytes);
+        state.evict(self.bytes_max.saturating_sub(bytes), |_| true);
+        state.insert(key, bytes)
+    }
+
+    /// The place for a value that may be wanted soon; `None` when it is there already, or values in use leave no room.
+    pub(crate) fn slot_ahead(&self, key: &K, bytes: usize) -> Option<Arc<OnceCell<V>>> {
+        let mut state = self.state.lock();
+        let (room, now) = (self.bytes_max.checked_sub(bytes)?, state.uses);
+        if let Some(slot) = state.slots.get_mut(key) {
+            (slot.used, slot.is_spent) = (now, false);
+            return None;
         }
-        let cell = Arc::new(OnceCell::new());
-        state.bytes += bytes;
-        state.slots.insert(key.clone(), Slot { cell: Arc::clone(&cell), bytes, used });
-        cell
+        self.drop_spent(&mut state, bytes);
+        state.evict(room, |slot| now - slot.used > ABANDONED_AFTER);
+        (state.bytes <= room).then(|| state.insert(key, bytes))
+    }
+
+    /// A reader has passed the end of a value.
+    pub(crate) fn spend(&self, key: &K) {
+        if let Some(slot) = self.state.lock().slots.get_mut(key) {
+            slot.is_spent = true;
+        }
+    }
+
+    /// Spent values stay for other readers only while the cache, with `bytes` more, is at most a third full.
+    fn drop_spent(&self, state: &mut State<K, V>, bytes: usize) {
+        state.evict((self.bytes_max / 3).saturating_sub(bytes), |slot| slot.is_spent);
     }
 
     /// Bytes of all that is in it or being loaded.
     pub(crate) fn bytes(&self) -> usize {
         self.state.lock().bytes
+    }
+}
+
+impl<K: Ord + Clone, V> State<K, V> {
+    /// Removes values that `may_go`, the least recently used first, until no more than `bytes_max` are left.
+    fn evict(&mut self, bytes_max: usize, may_go: impl Fn(&Slot<V>) -> bool) {
+        while self.bytes > bytes_max {
+            let oldest = self.slots.iter().filter(|(_, slot)| may_go(slot)).min_by_key(|(_, slot)| slot.used);
+            let Some(slot) = oldest.map(|(key, _)| key.clone()).and_then(|key| self.slots.remove(&key)) else { break };
+            self.bytes -= slot.bytes;
+        }
+    }
+
+    fn insert(&mut self, key: &K, bytes: usize) -> Arc<OnceCell<V>> {
+        let cell = Arc::new(OnceCell::new());
+        self.bytes += bytes;
+        self.slots.insert(key.clone(), Slot { cell: Arc::clone(&cell), bytes, used: self.uses, is_spent: false });
+        cell
     }
 }
 
@@ -75,5 +122,34 @@ mod tests {
         assert!(kept(0) && kept(9) && !kept(1));
         assert!(cache.slot(&7, 1000).get().is_none());
         assert_eq!(cache.bytes(), 1000, "one that is larger than all stands alone");
+    }
+
+    /// Readers take turns. Each reads its chunks in four parts, and asks for two more ahead. Returns the loads for each
+    /// chunk, and the most bytes that the cache held.
+    fn loads_of(readers: u8) -> (f64, usize) {
+        const CHUNKS: u8 = 20;
+        let cache: Cache<(u8, u8), ()> = Cache::new(120);
+        let (mut loads, mut bytes) = (0, 0);
+        for (chunk, part) in (0..CHUNKS).flat_map(|chunk| (0..4).map(move |part| (chunk, part))) {
+            for reader in 0..readers {
+                let ahead = (chunk + 1..CHUNKS).take(2);
+                let wanted = cache.slot(&(reader, chunk), 10);
+                let cells = ahead.filter_map(|chunk| cache.slot_ahead(&(reader, chunk), 10)).chain([wanted]);
+                loads += cells.filter(|cell| cell.set(()).is_ok()).map(|_| 1_u32).sum::<u32>();
+                bytes = bytes.max(cache.bytes());
+                if part == 3 {
+                    cache.spend(&(reader, chunk));
+                }
+            }
+        }
+        (f64::from(loads) / f64::from(readers) / f64::from(CHUNKS), bytes)
+    }
+
+    #[test]
+    fn one_reader_takes_a_third_of_the_cache_and_many_do_not_evict_each_others_chunks() {
+        assert_eq!(loads_of(1), (1.0, 40));
+        assert_eq!(loads_of(4), (1.0, 120));
+        let (loads, bytes) = loads_of(10);
+        assert!(loads < 1.5 && bytes == 120, "{loads} loads of each chunk, {bytes} bytes");
     }
 }

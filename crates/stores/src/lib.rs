@@ -5,6 +5,7 @@
 //! segments are to be copied, nor which copies there are: `tiers` decides that.
 
 mod backends;
+mod buffers;
 mod cache;
 mod cipher;
 mod faulty;

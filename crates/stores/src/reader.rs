@@ -56,6 +56,18 @@ impl Records {
         self.len() == 0
     }
 
+    /// The bytes from `position` on that lie side by side; none at the end.
+    #[must_use]
+    pub fn piece(&self, mut position: usize) -> &[u8] {
+        for piece in &self.0 {
+            if let Some(rest) = piece.get(position..).filter(|rest| !rest.is_empty()) {
+                return rest;
+            }
+            position -= piece.len();
+        }
+        &[]
+    }
+
     /// Copies bytes from `position` on into `buffer`; returns how many.
     #[must_use]
     pub fn read_at(&self, position: usize, buffer: &mut [u8]) -> usize {
@@ -133,26 +145,27 @@ impl Reader {
     }
 
     async fn chunk(&self, copied: &Copied, manifest: &Manifest, at: u64) -> Result<Bytes, Fault> {
-        let part = manifest.chunks.part(at);
-        let len = usize::try_from(part.end - part.start).unwrap_or(usize::MAX);
-        let cell = self.pieces.slot(&(copied.segment.id, Piece::Chunk(at)), len);
-        let load = || async {
-            let stored = self.store.part(copied.of(), manifest, layout::LOG, manifest.chunks.stored(at)).await?;
-            if !manifest.is_compressed {
-                return Ok(stored);
-            }
-            layout::open_chunk(&stored, len).map(Bytes::from).map_err(|error| copied.damaged(error))
-        };
-        cell.get_or_try_init(load).await.cloned()
+        let cell = self.pieces.slot(&(copied.segment.id, Piece::Chunk(at)), chunk_len(manifest, at));
+        cell.get_or_try_init(|| self.load_chunk(copied, manifest, at)).await.cloned()
     }
 
-    /// Fetches the chunks after one that is being read, as far as the settings say.
+    async fn load_chunk(&self, copied: &Copied, manifest: &Manifest, at: u64) -> Result<Bytes, Fault> {
+        let stored = self.store.part(copied.of(), manifest, layout::LOG, manifest.chunks.stored(at)).await?;
+        if !manifest.is_compressed {
+            return Ok(stored);
+        }
+        layout::open_chunk(&stored, chunk_len(manifest, at)).map(Bytes::from).map_err(|error| copied.damaged(error))
+    }
+
+    /// Fetches the chunks after one that is being read, as far as the settings say and the cache has room.
     fn read_ahead(self: &Arc<Self>, copied: &Copied, manifest: &Arc<Manifest>, last: u64) {
         let ahead = self.store.settings().read_ahead_bytes.div_ceil(manifest.chunks.chunk_bytes);
         for at in (last + 1..manifest.chunks.count()).take(usize::try_from(ahead).unwrap_or(0)) {
+            let key = (copied.segment.id, Piece::Chunk(at));
+            let Some(cell) = self.pieces.slot_ahead(&key, chunk_len(manifest, at)) else { continue };
             let (reader, copied, manifest) = (Arc::clone(self), copied.clone(), Arc::clone(manifest));
             tokio::spawn(async move {
-                if let Err(error) = reader.chunk(&copied, &manifest, at).await {
+                if let Err(error) = cell.get_or_try_init(|| reader.load_chunk(&copied, &manifest, at)).await {
                     tracing::debug!(%error, "a chunk could not be fetched ahead: its reader will try again");
                 }
             });
@@ -168,7 +181,10 @@ impl Reader {
             let part = manifest.chunks.part(at);
             let chunk = self.chunk(copied, manifest, at).await?;
             let to = end.min(part.end);
-            pieces.push(chunk.slice((from - part.start) as usize..(to - part.start) as usize));
+            let piece = (from - part.start) as usize..(to - part.start) as usize;
+            // A piece keeps its whole chunk in memory, for as long as a client takes to read it. A small one must not.
+            let is_large = piece.len() * 2 > chunk.len();
+            pieces.push(if is_large { chunk.slice(piece) } else { Bytes::copy_from_slice(&chunk[piece]) });
             from = to;
         }
         Ok(Records(pieces))
@@ -226,6 +242,10 @@ impl Reader {
         }
         let records = self.bytes(copied, &manifest, position, len).await?;
         let last = (position + records.len() as u64).saturating_sub(1);
+        // The next fetch may begin with a batch that is cut off here, so the chunks of this one have to stay.
+        if let Some(passed) = manifest.chunks.at(position).checked_sub(1) {
+            self.pieces.spend(&(copied.segment.id, Piece::Chunk(passed)));
+        }
         self.read_ahead(copied, &manifest, manifest.chunks.at(last));
         Ok(records)
     }
@@ -289,6 +309,11 @@ impl Reader {
         }
         Ok(false)
     }
+}
+
+fn chunk_len(manifest: &Manifest, at: u64) -> usize {
+    let part = manifest.chunks.part(at);
+    usize::try_from(part.end - part.start).unwrap_or(usize::MAX)
 }
 
 /// The first record of a batch at or after `time`, and not below `from`.

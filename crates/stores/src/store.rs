@@ -1,15 +1,17 @@
 //! One store: puts a segment's objects there, reads parts of them, and deletes them.
 
 use crate::backends;
+use crate::buffers::Buffers;
 use crate::cipher::{ADDED_BYTES, Cipher, Keys};
 use crate::settings::{Backend, StoreSettings};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
-use object_store::{ObjectStore, ObjectStoreExt, PutPayload};
+use object_store::{GetOptions, GetResult, GetResultPayload, ObjectStore, ObjectStoreExt, PutPayload};
 use record::BatchHeader;
 use std::io;
 use std::ops::Range;
+use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tiers::layout::{self, BadObject, Chunks, Indexes, Manifest, object_key};
@@ -63,6 +65,7 @@ pub trait Source: Send + Sync {
 pub struct Store {
     objects: Arc<dyn ObjectStore>,
     keys: Option<Keys>,
+    buffers: Arc<Buffers>,
     settings: StoreSettings,
 }
 
@@ -82,7 +85,7 @@ impl Store {
     /// When a key cannot be read.
     pub fn over(objects: Arc<dyn ObjectStore>, settings: StoreSettings) -> Result<Store, String> {
         let keys = settings.encryption.as_ref().map(Keys::load).transpose()?;
-        Ok(Store { objects, keys, settings })
+        Ok(Store { objects, keys, buffers: Arc::default(), settings })
     }
 
     /// Its settings.
@@ -231,14 +234,18 @@ impl Store {
             return Ok(Bytes::new());
         }
         let key = object_key(&self.settings.prefix, place, segment, suffix);
-        let len = range.end - range.start;
-        let read = async { self.objects.get_range(&path(&key)?, range).await.map_err(Fault::from) };
-        let bytes = in_time(read).await?;
-        if bytes.len() as u64 != len {
-            let source = BadObject::Chunk(format!("{} bytes came of {len}", bytes.len()));
-            return Err(Fault::Damaged { key, source });
-        }
-        Ok(bytes)
+        let read = async {
+            let options = GetOptions { range: Some(range.clone().into()), ..GetOptions::default() };
+            let found = self.objects.get_opts(&path(&key)?, options).await?;
+            // Before there is a buffer: a damaged manifest may name any length.
+            if found.range != range {
+                let source = BadObject::Chunk(format!("it has the bytes {:?} of {range:?}", found.range));
+                return Err(Fault::Damaged { key: key.clone(), source });
+            }
+            let buffer = self.buffers.take(usize::try_from(range.end - range.start).unwrap_or(usize::MAX));
+            fill(buffer, found).await.map(|buffer| self.buffers.share(buffer))
+        };
+        in_time(read).await
     }
 
     /// Deletes a copy. Objects that are not there are fine: an earlier attempt may have deleted them.
@@ -299,6 +306,30 @@ impl Store {
         let all: Vec<_> = self.objects.list(None).try_collect().await?;
         let named = all.into_iter().map(|object| (object.location.to_string(), object.size));
         Ok(named.filter(|(name, _)| name.starts_with(self.settings.prefix.trim_start_matches('/'))).collect())
+    }
+}
+
+/// Reads what a store has found into a buffer of just that size.
+async fn fill(mut buffer: Vec<u8>, found: GetResult) -> Result<Vec<u8>, Fault> {
+    let failed = |why: &dyn std::fmt::Display| Fault::Unavailable(format!("{}: {why}", found.meta.location));
+    match found.payload {
+        GetResultPayload::File(file, _) => {
+            let start = found.range.start;
+            let read = tokio::task::spawn_blocking(move || file.read_exact_at(&mut buffer, start).map(|()| buffer));
+            read.await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
+        }
+        GetResultPayload::Stream(mut pieces) => {
+            let mut filled = 0;
+            while let Some(piece) = pieces.try_next().await? {
+                let room = buffer.get_mut(filled..filled + piece.len());
+                room.ok_or_else(|| failed(&"more bytes came than were asked for"))?.copy_from_slice(&piece);
+                filled += piece.len();
+            }
+            if filled < buffer.len() {
+                return Err(failed(&format!("{filled} bytes came of {}", buffer.len())));
+            }
+            Ok(buffer)
+        }
     }
 }
 

@@ -16,6 +16,8 @@ const GATHER_MAX: usize = 64;
 /// File bytes of one slice; after each, other connections have their turn: 0.1 to 0.4 ms (16 MiB turns starve them).
 /// Smaller ones cost three times the CPU: each ends in a push that wakes the reader (docs/internals/hot-path.md).
 const SLICE_BYTES: usize = 1024 * 1024;
+/// As [`SLICE_BYTES`], of bytes in this process's memory. The kernel copies those, which takes several times as long.
+const HELD_SLICE_BYTES: usize = 256 * 1024;
 /// File bytes of one copy, for files that sendfile cannot take.
 const COPY_BYTES: usize = 64 * 1024;
 /// File bytes that go to TLS at a time, while its records leave at once: 256 KiB cost a third less CPU than 64 KiB.
@@ -92,7 +94,7 @@ impl Output {
             outgoing = Outgoing::from_bytes(bytes);
         }
         self.wire_len += outgoing.wire_len();
-        self.held += outgoing.bytes.len();
+        self.held += outgoing.held();
         self.queue.push_back(outgoing);
     }
 
@@ -141,6 +143,11 @@ impl Output {
             Poll::Ready(Err(_)) => Err(None),
             Poll::Ready(Ok(())) | Poll::Pending => Ok(Sent::Nothing),
         }
+    }
+
+    /// Whether a part of a file is to be sent next.
+    pub(crate) fn is_in_file(&self) -> bool {
+        !self.is_empty() && self.at_file()
     }
 
     /// Whether the next byte of the front reply is in a file.
@@ -268,7 +275,7 @@ impl Output {
     }
 
     fn finish_front(&mut self) {
-        self.held -= self.queue.pop_front().map_or(0, |sent| sent.bytes.len());
+        self.held -= self.queue.pop_front().map_or(0, |sent| sent.held());
         (self.bytes_sent, self.pieces_sent, self.piece_bytes_sent) = (0, 0, 0);
     }
 
@@ -284,9 +291,17 @@ impl Output {
             })
         });
         let sent = by_the_kernel.unwrap_or_else(|| {
-            // More bytes of this reply follow this copy, so the kernel need not push a small segment yet.
-            let more = left > COPY_BYTES || front.bytes.len() > self.bytes_sent;
-            copy(stream, &*piece.file, position, left, more)
+            // More bytes of this reply follow, so the kernel need not push a small segment yet.
+            let more = |len: usize| {
+                if left > len || front.bytes.len() > self.bytes_sent { SendFlags::MORE } else { SendFlags::empty() }
+            };
+            match piece.file.held(position) {
+                Some(bytes) => {
+                    let bytes = &bytes[..bytes.len().min(left).min(HELD_SLICE_BYTES)];
+                    send(stream, bytes, more(bytes.len()))
+                }
+                None => copy(stream, &*piece.file, position, left, more(COPY_BYTES)),
+            }
         });
         let sent = match sent {
             Ok(0) => return Err(ended_early(position, left)),
@@ -344,14 +359,18 @@ fn is_peer_gone(error: &io::Error) -> bool {
     matches!(error.kind(), BrokenPipe | ConnectionAborted | ConnectionReset | NotConnected | TimedOut)
 }
 
-fn copy(stream: &TcpStream, file: &dyn SendFile, position: u64, left: usize, more: bool) -> io::Result<usize> {
+fn copy(stream: &TcpStream, file: &dyn SendFile, position: u64, left: usize, more: SendFlags) -> io::Result<usize> {
     let mut buffer = vec![0; left.min(COPY_BYTES)];
     let read = file.read_at(position, &mut buffer)?;
-    if read == 0 {
+    send(stream, &buffer[..read], more)
+}
+
+fn send(stream: &TcpStream, bytes: &[u8], more: SendFlags) -> io::Result<usize> {
+    if bytes.is_empty() {
         return Ok(0);
     }
-    let flags = if more { SendFlags::MORE | SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL };
-    stream.try_io(Interest::WRITABLE, || rustix::net::send(stream, &buffer[..read], flags).map_err(io::Error::from))
+    let send = || rustix::net::send(stream, bytes, more | SendFlags::NOSIGNAL).map_err(io::Error::from);
+    stream.try_io(Interest::WRITABLE, send)
 }
 
 fn is_warm(outgoing: &Outgoing, service: &impl Service) -> bool {

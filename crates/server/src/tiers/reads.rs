@@ -3,7 +3,11 @@
 use super::{Key, Tiers};
 use crate::broker::{Broker, broker_config};
 use crate::partitions::partition::{FoundOffset, Isolation, Partition};
+use crate::request::answer::FileRange;
 use base::{ErrorCode, Offset, Refusal, Timestamp};
+use net::SendFile;
+use std::io;
+use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
 use storage::TxnEntry;
@@ -29,6 +33,30 @@ pub(crate) struct TieredRecords {
     pub(crate) records: Records,
     /// For readers of committed records.
     pub(crate) aborted: Option<Vec<TxnEntry>>,
+}
+
+/// Records of the store as a part of an answer. They are sent from where they lie: a copy for each client would take as
+/// long as bringing them.
+#[derive(Debug)]
+struct Brought(Records);
+
+impl SendFile for Brought {
+    fn with_fd(&self, _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>> {
+        None
+    }
+
+    fn held(&self, position: u64) -> Option<&[u8]> {
+        Some(self.0.piece(usize::try_from(position).unwrap_or(usize::MAX)))
+    }
+
+    fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        Ok(self.0.read_at(usize::try_from(position).unwrap_or(usize::MAX), buffer))
+    }
+}
+
+/// A part of the records, to be sent.
+pub(crate) fn to_send(records: Records, from: usize, len: usize) -> FileRange {
+    FileRange { file: Arc::new(Brought(records)), position: from as u64, len }
 }
 
 type Reading<T> = JoinHandle<Result<T, Refusal>>;

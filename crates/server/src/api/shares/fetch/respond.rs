@@ -7,6 +7,7 @@ use crate::api::shares::acknowledged::Told;
 use crate::broker::Broker;
 use crate::request::answer::FileRange;
 use crate::request::caller::Caller;
+use crate::tiers;
 use base::{ErrorCode, Refusal};
 use disks::SegmentFile;
 use net::Outgoing;
@@ -105,7 +106,11 @@ fn fill(data: &mut PartitionData<'static>, taken: Taken, files: &mut Vec<FileRan
             files.push(FileRange { file, position, len });
             Records::Spliced(len)
         }
-        source => {
+        Source::Brought { records, from, len } => {
+            files.push(tiers::to_send(records, from, len));
+            Records::Spliced(len)
+        }
+        source @ Source::Here(_) => {
             let mut bytes = vec![0; source.len()];
             let got = source.read_at(0, &mut bytes).map_err(|refusal| refusal.message)?;
             bytes.truncate(got);
