@@ -84,7 +84,8 @@ mod tests {
         let shell = ASSETS.iter().find(|asset| asset.path == SHELL).expect("the shell").text;
         assert!(!shell.contains("<style") && !shell.contains("style=") && !shell.contains("onclick"));
         for asset in ASSETS.iter().filter(|asset| asset.path.ends_with(".js")) {
-            assert!(shell.contains(&format!("/assets/{}", asset.path)), "{} is not loaded with the page", asset.path);
+            let is_named = |other: &super::Asset| other.text.contains(&format!("/{}\"", asset.path));
+            assert!(ASSETS.iter().any(is_named), "{} is not loaded with the page", asset.path);
         }
     }
 }

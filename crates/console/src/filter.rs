@@ -61,9 +61,17 @@ enum Operand {
 #[derive(Debug)]
 enum Test {
     IsNull,
-    Compare(Compare, String),
+    Compare(Compare, Literal),
     Contains(Box<Finder<'static>>),
     Matches(Regex),
+}
+
+/// The right side of a comparison. It is looked at once here, and not for each record.
+#[derive(Debug)]
+struct Literal {
+    text: String,
+    is_number: bool,
+    integer: Option<i64>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -89,7 +97,7 @@ impl Filter {
 
     /// Records with exactly this key.
     pub(crate) fn with_key(key: &str) -> Filter {
-        Filter(Expression::Test(Operand::Key(Vec::new()), Test::Compare(Compare::Equal, key.to_owned())))
+        Filter(Expression::Test(Operand::Key(Vec::new()), Test::Compare(Compare::Equal, Literal::new(key))))
     }
 
     /// Records that several filters choose.
@@ -119,7 +127,7 @@ pub(crate) struct Needle {
 impl Needle {
     /// Whether no record in these bytes is chosen.
     pub(crate) fn rules_out(&self, bytes: &[u8]) -> bool {
-        self.finder.find(bytes).is_none() && !(self.may_be_escaped && memchr(b'\\', bytes).is_some())
+        !(self.may_be_escaped && memchr(b'\\', bytes).is_some()) && self.finder.find(bytes).is_none()
     }
 }
 
@@ -165,10 +173,10 @@ impl Operand {
                         .iter()
                         .any(|(name, value)| test.passes(name.as_bytes()) || passes(value.as_deref()))
             }
-            Operand::Partition => test.passes(record.partition.to_string().as_bytes()),
-            Operand::Offset => test.passes(record.offset.to_string().as_bytes()),
-            Operand::Timestamp => test.passes(record.timestamp.to_string().as_bytes()),
-            Operand::Size => test.passes(record.size.to_string().as_bytes()),
+            Operand::Partition => test.passes_integer(record.partition.into()),
+            Operand::Offset => test.passes_integer(record.offset),
+            Operand::Timestamp => test.passes_integer(record.timestamp),
+            Operand::Size => test.passes_integer(i64::try_from(record.size).unwrap_or(i64::MAX)),
         }
     }
 }
@@ -205,14 +213,13 @@ pub(crate) fn plain(bytes: &[u8]) -> Cow<'_, str> {
 
 /// The number in 4 or 8 bytes that are no text.
 pub(crate) fn integer(bytes: &[u8]) -> Option<i64> {
-    if std::str::from_utf8(bytes).is_ok_and(|text| !text.chars().any(char::is_control)) {
-        return None;
-    }
-    match bytes.len() {
-        4 => bytes.try_into().ok().map(i32::from_be_bytes).map(i64::from),
-        8 => bytes.try_into().ok().map(i64::from_be_bytes),
-        _ => None,
-    }
+    let number = match bytes.len() {
+        4 => i32::from_be_bytes(bytes.try_into().ok()?).into(),
+        8 => i64::from_be_bytes(bytes.try_into().ok()?),
+        _ => return None,
+    };
+    let is_text = std::str::from_utf8(bytes).is_ok_and(|text| !text.chars().any(char::is_control));
+    (!is_text).then_some(number)
 }
 
 impl Test {
@@ -225,8 +232,8 @@ impl Test {
         match self {
             Test::Contains(finder) => Some(Needle { finder: (**finder).clone(), may_be_escaped: false }),
             // A number may be written in other ways, and as bytes.
-            Test::Compare(Compare::Equal, with) if !with.is_empty() && Number::parse(with).is_none() => {
-                Some(Needle { finder: Finder::new(with).into_owned(), may_be_escaped: true })
+            Test::Compare(Compare::Equal, with) if !with.text.is_empty() && !with.is_number => {
+                Some(Needle { finder: Finder::new(&with.text).into_owned(), may_be_escaped: true })
             }
             Test::IsNull | Test::Compare(..) | Test::Matches(_) => None,
         }
@@ -237,7 +244,14 @@ impl Test {
             Test::IsNull => false,
             Test::Contains(finder) => finder.find(text).is_some(),
             Test::Matches(pattern) => pattern.is_match(text),
-            Test::Compare(how, with) => how.holds(compare(text, with)),
+            Test::Compare(how, with) => how.holds(with.compare(text)),
+        }
+    }
+
+    fn passes_integer(&self, number: i64) -> bool {
+        match self {
+            Test::Compare(how, Literal { integer: Some(with), .. }) => how.holds(number.cmp(with)),
+            _ => self.passes(number.to_string().as_bytes()),
         }
     }
 
@@ -247,9 +261,17 @@ impl Test {
     }
 }
 
-fn compare(text: &[u8], with: &str) -> Ordering {
-    let numbers = std::str::from_utf8(text).ok().and_then(Number::parse).zip(Number::parse(with));
-    numbers.map_or_else(|| text.cmp(with.as_bytes()), |(number, with)| number.compare(&with))
+impl Literal {
+    fn new(text: &str) -> Literal {
+        let is_number = Number::parse(text).is_some();
+        Literal { text: text.to_owned(), is_number, integer: text.parse().ok().filter(|_| is_number) }
+    }
+
+    /// Whether `text` is less than this, the same, or greater.
+    fn compare(&self, text: &[u8]) -> Ordering {
+        let as_numbers = || Some(Number::parse(std::str::from_utf8(text).ok()?)?.compare(&Number::parse(&self.text)?));
+        self.is_number.then(as_numbers).flatten().unwrap_or_else(|| text.cmp(self.text.as_bytes()))
+    }
 }
 
 impl Compare {

@@ -30,6 +30,9 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 /// A search gives up after this time without any record.
 const STILL_MAX: Duration = Duration::from_secs(30);
 
+/// Bytes of one fetch. Larger ones are hardly faster, and the producers of a broker notice them.
+const FETCH_BYTES: i32 = 768 << 10;
+
 /// A partition that is searched.
 struct Place {
     walk: Walk,
@@ -134,6 +137,7 @@ async fn search(
     let options = ConsumerOptions {
         isolation: wanted.isolation,
         max_wait: Duration::ZERO,
+        max_bytes: FETCH_BYTES,
         out_of_range: client::OutOfRange::Earliest,
         ..ConsumerOptions::default()
     };
@@ -229,13 +233,16 @@ impl Search<'_> {
 /// Looks for a text in whole batches. Returns the time at which they begin when it is in none of them, and `None` when
 /// the records have to be read one by one: it may be there, or the batches are compressed or damaged.
 fn pass_over(bytes: &[u8], needle: &Needle) -> Option<i64> {
+    if !needle.rules_out(bytes) {
+        return None;
+    }
     let mut earliest = i64::MAX;
     for batch in Batches::new(bytes) {
         let batch = batch.ok().filter(|batch| batch.header.codec() == Some(Codec::None))?;
         batch.verify_crc().ok()?;
         earliest = earliest.min(batch.header.base_timestamp.0);
     }
-    needle.rules_out(bytes).then_some(earliest)
+    Some(earliest)
 }
 
 impl Place {

@@ -18,6 +18,7 @@ mod shares;
 mod tiers;
 
 pub use api::served_apis;
+pub use node::priority::give_way;
 pub use node::{
     Environment, ForUsers, InTurn, Lanes, LeftOut, Network, Node, NodeUsers, StartError, SteppedConnection,
     SteppedNode, TiersOutside, Workers,

@@ -10,7 +10,7 @@ mod flush;
 mod lifecycle;
 mod metrics_http;
 mod observation;
-mod priority;
+pub(crate) mod priority;
 mod scrape;
 mod state;
 mod stepped;
@@ -402,10 +402,13 @@ impl Node {
 
     /// Runs `work` on a thread of its own until the node stops.
     fn start_tier_thread(&mut self, name: &str, work: impl AsyncFnOnce() + Send + 'static) -> Result<(), StartError> {
+        // Files are read and written by further threads.
         let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(StartError::Threads)?;
+            tokio::runtime::Builder::new_current_thread().enable_all().on_thread_start(priority::give_way).build();
+        let runtime = runtime.map_err(StartError::Threads)?;
         let (end, ended) = oneshot::channel::<()>();
         let body = move || {
+            priority::give_way();
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
                 tokio::select! {

@@ -69,6 +69,10 @@ pub(crate) fn start_console(
     }
     let listener = entrance.listen(listen).map_err(Failure::said)?;
     let settings = console::Settings { sql: Some(Arc::new(Answers(cluster.clone()))), ..settings };
-    let serve = |listener| console::serve(listener, cluster, entrance, settings);
+    let serve = |listener| {
+        // A search keeps a core busy for minutes.
+        server::give_way();
+        console::serve(listener, cluster, entrance, settings)
+    };
     Service::start("console", listener, serve).map_err(Failure::said)
 }

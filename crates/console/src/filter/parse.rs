@@ -1,6 +1,6 @@
 //! From text to an expression: `or` binds less than `and`, and that less than `not`.
 
-use super::{Compare, Expression, Operand, Test};
+use super::{Compare, Expression, Literal, Operand, Test};
 use crate::json::Step;
 use regex::bytes::RegexBuilder;
 use std::fmt;
@@ -187,7 +187,7 @@ impl Parser {
             return Err(self.refused("one of = != < <= > >= contains matches is missing"));
         };
         match (self.literal()?, how) {
-            (Some(text), how) => Ok(Expression::Test(operand, Test::Compare(how, text))),
+            (Some(text), how) => Ok(Expression::Test(operand, Test::Compare(how, Literal::new(&text)))),
             (None, Compare::Equal) => Ok(Expression::Test(operand, Test::IsNull)),
             (None, Compare::NotEqual) => Ok(Expression::Not(Box::new(Expression::Test(operand, Test::IsNull)))),
             (None, _) => Err(self.refused("null is only compared by = and !=")),

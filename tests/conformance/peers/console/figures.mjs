@@ -64,7 +64,8 @@ function cpu({ pid }, thread) {
   const own = threads.filter((path) => readFileSync(`${path}/comm`, "utf8").trim() === thread);
   return own.reduce((sum, path) => sum + Number(readFileSync(`${path}/schedstat`, "utf8").split(" ")[0]) / 1e6, 0);
 }
-const resident = ({ pid }) => Number(/VmRSS:\s+(\d+)/.exec(readFileSync(`/proc/${pid}/status`, "utf8"))[1]) / 1024;
+/** Megabytes of a line of the process's status, such as `VmRSS`. */
+const megabytes = ({ pid }, line) => (Number(new RegExp(`${line}:\\s+(\\d+)`).exec(readFileSync(`/proc/${pid}/status`, "utf8"))[1]) * 1024 / 1e6).toFixed(1);
 const core = (ms, seconds) => `${(ms / seconds / 10).toFixed(2)} % of a core`;
 
 async function painted(page) {
@@ -78,18 +79,24 @@ async function firstPage(browser) {
   let bytes = 0;
   for (let round = 0; round < 7; round += 1) {
     const page = await browser.newPage();
+    await page.addInitScript(() => new MutationObserver(() => (window.filledAt ||= document.querySelector(".figure") && performance.now())).observe(document, { childList: true, subtree: true }));
+    // A new tab has a process of its own to start, which is none of the node's time.
+    await rest(500);
     const node = await start(`first-${round}`);
     await page.goto(node.base, { waitUntil: "commit" });
+    // Questions to the page would take the cores from it.
+    await rest(500);
     const shown = await painted(page);
-    await page.locator(".figure").first().waitFor();
+    const filled = await (await page.waitForFunction(() => window.filledAt)).jsonValue();
     const since = await page.evaluate(() => performance.timeOrigin) + shown - (performance.timeOrigin + node.ready);
-    times.push([shown, since]);
+    times.push([shown, since, filled]);
     bytes = await page.evaluate(() => performance.getEntries().reduce((sum, entry) => sum + (entry.transferSize ?? 0), 0));
     await page.close();
     await node.stop();
   }
   figure("first paint of a new node's page, from its address on", `${median(times.map(([shown]) => shown)).toFixed(0)} ms`, "100 ms");
   figure("the same, from the node's word that it serves on", `${median(times.map(([, since]) => since)).toFixed(0)} ms`, "100 ms");
+  figure("the overview with its figures, from its address on", `${median(times.map(([, , filled]) => filled)).toFixed(0)} ms`, "");
   figure("the page with everything, as it is sent", `${(bytes / 1024).toFixed(0)} KB`, "150 KB");
 }
 
@@ -103,7 +110,7 @@ async function memory(browser) {
     await page.locator("h1").waitFor();
     await rest(1000);
   }
-  figure("a node with its console, after a look at each page: resident", `${resident(node).toFixed(1)} MiB`, "25 MB");
+  figure("a node with its console, after a look at each page: resident", `${megabytes(node, "VmRSS")} MB, of which ${megabytes(node, "RssFile")} are pages of the program`, "25 MB");
   await page.close();
   await node.stop();
 }
