@@ -110,6 +110,10 @@ pub trait Peers: fmt::Debug + Send + Sync {
 
     /// Calls `gone` whenever nothing listens at `address`, until the result is dropped.
     fn watch(&self, address: &Address, gone: Gone) -> Watch;
+
+    /// Keeps the connections on the caller's event loop, which saves two changes of threads for each request. Has no
+    /// effect after the first request, or where there are no sockets.
+    fn run_on_this_loop(&self) {}
 }
 
 impl dyn Peers {
@@ -228,6 +232,10 @@ impl Peers for SocketPeers {
     fn watch(&self, address: &Address, gone: Gone) -> Watch {
         let task = self.runtime().spawn(watch(address.to_string(), self.options.clone(), gone));
         Box::new(Watching(task.abort_handle()))
+    }
+
+    fn run_on_this_loop(&self) {
+        self.runtime.get_or_init(|| Runtime { handle: Handle::current(), _until_dropped: None });
     }
 }
 

@@ -4,9 +4,13 @@
 //! Bounded: a fixed number of sessions, and of partitions in all of them together. A session that was used within two
 //! minutes is never evicted for another; a client for whom there is no room names its partitions every time.
 
+mod awake;
+
+use awake::Awake;
 use base::{ErrorCode, Monotonic, SeededRng, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 /// The epoch of a request that wants no session, or closes the one that it names.
 const SESSIONLESS: i32 = -1;
@@ -68,6 +72,17 @@ pub enum FetchKind {
     Incremental(i32),
 }
 
+impl FetchKind {
+    /// The id of the session, where there is one.
+    #[must_use]
+    pub fn session(self) -> Option<i32> {
+        match self {
+            FetchKind::Sessionless => None,
+            FetchKind::Full(id) | FetchKind::Incremental(id) => Some(id),
+        }
+    }
+}
+
 /// The part of an answer that tells whether a partition has changed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Fetched {
@@ -88,6 +103,12 @@ struct Cached {
     log_start: i64,
 }
 
+impl Cached {
+    fn asked(&self) -> (PartitionKey, PartitionRequest) {
+        (self.key.clone(), self.request)
+    }
+}
+
 struct Session {
     epoch: i32,
     last_used: Monotonic,
@@ -96,16 +117,22 @@ struct Session {
     index: BTreeMap<PartitionKey, usize>,
     /// Where the next answer begins, so that busy partitions starve no other.
     start: usize,
+    /// `None` while no partition rests, as in the sessions of consumers.
+    awake: Option<Awake>,
 }
 
 impl Session {
     fn add(&mut self, key: PartitionKey, request: PartitionRequest) {
-        if let Some(at) = self.index.get(&key) {
-            self.partitions[*at].request = request;
-            return;
-        }
-        self.index.insert(key.clone(), self.partitions.len());
-        self.partitions.push(Cached { key, request, high_watermark: -1, log_start: -1 });
+        let at = match self.index.get(&key) {
+            Some(at) => *at,
+            None => {
+                self.index.insert(key.clone(), self.partitions.len());
+                self.partitions.push(Cached { key, request, high_watermark: -1, log_start: -1 });
+                self.partitions.len() - 1
+            }
+        };
+        self.partitions[at].request = request;
+        self.awake.iter_mut().for_each(|awake| awake.wake(at));
     }
 
     fn count_new(&self, asked: &[(PartitionKey, PartitionRequest)]) -> usize {
@@ -119,12 +146,17 @@ impl Session {
         let keys: BTreeSet<&PartitionKey> = keys.iter().collect();
         self.partitions.retain(|cached| !keys.contains(&cached.key));
         self.index = self.partitions.iter().enumerate().map(|(at, cached)| (cached.key.clone(), at)).collect();
-        self.start = 0;
+        // Positions have changed.
+        (self.start, self.awake) = (0, None);
     }
 
-    fn all(&self) -> Vec<(PartitionKey, PartitionRequest)> {
-        let rotated = self.partitions[self.start..].iter().chain(&self.partitions[..self.start]);
-        rotated.map(|cached| (cached.key.clone(), cached.request)).collect()
+    /// The partitions that a fetch looks at.
+    fn wanted(&mut self, now: Monotonic) -> Vec<(PartitionKey, PartitionRequest)> {
+        let asked = |at: usize| self.partitions[at].asked();
+        match &mut self.awake {
+            Some(awake) => awake.begin(now, self.start).map(asked).collect(),
+            None => (self.start..self.partitions.len()).chain(0..self.start).map(asked).collect(),
+        }
     }
 }
 
@@ -157,7 +189,7 @@ impl FetchSessions {
         self.sessions.is_empty()
     }
 
-    /// Says what a request asks for: its kind of answer and all of its partitions.
+    /// Says what a request asks for: its kind of answer, and its partitions but for those that rest.
     ///
     /// # Errors
     /// FETCH_SESSION_ID_NOT_FOUND, INVALID_FETCH_SESSION_EPOCH, FETCH_SESSION_TOPIC_ID_ERROR.
@@ -199,7 +231,7 @@ impl FetchSessions {
         session.last_used = now;
         // Epochs go from 1 to 2^31-1 and round.
         session.epoch = if session.epoch == i32::MAX { 1 } else { session.epoch + 1 };
-        Ok((FetchKind::Incremental(request.session_id), session.all()))
+        Ok((FetchKind::Incremental(request.session_id), session.wanted(now)))
     }
 
     fn open(&mut self, now: Monotonic, request: &SessionRequest) -> Option<i32> {
@@ -228,11 +260,43 @@ impl FetchSessions {
             partitions: Vec::with_capacity(asked),
             index: BTreeMap::new(),
             start: 0,
+            awake: None,
         };
         request.partitions.iter().for_each(|(key, partition)| session.add(key.clone(), *partition));
         self.held += session.partitions.len();
         self.sessions.insert(id, session);
         Some(id)
+    }
+
+    /// Leaves partitions out of a session's fetches until they are woken, or named by a request. Each comes back by
+    /// itself after one or two `period`s; the first call for a session sets that time.
+    pub fn rest<'k>(
+        &mut self,
+        id: i32,
+        keys: impl Iterator<Item = &'k PartitionKey>,
+        now: Monotonic,
+        period: Duration,
+    ) {
+        let Some(Session { awake, index, .. }) = self.sessions.get_mut(&id) else { return };
+        let awake = awake.get_or_insert_with(|| Awake::new(index.len(), now, period));
+        keys.filter_map(|key| index.get(key)).for_each(|at| awake.rest(*at));
+    }
+
+    /// Ends a partition's rest. Does nothing where it does not rest, or the session is over.
+    pub fn wake(&mut self, id: i32, key: &PartitionKey) {
+        if let Some(Session { awake: Some(awake), index, .. }) = self.sessions.get_mut(&id)
+            && let Some(at) = index.get(key)
+        {
+            awake.wake(*at);
+        }
+    }
+
+    /// The partitions that were woken since the session's fetch began, or last called this.
+    pub fn take_woken(&mut self, id: i32) -> Vec<(PartitionKey, PartitionRequest)> {
+        let Some(Session { awake: Some(awake), partitions, .. }) = self.sessions.get_mut(&id) else {
+            return Vec::new();
+        };
+        awake.take_woken().into_iter().map(|at| partitions[at].asked()).collect()
     }
 
     /// Ends a session of so many partitions.

@@ -95,6 +95,8 @@ struct Others {
     wished: Option<Vec<NodeId>>,
     /// The start of this node's log.
     log_start: Offset,
+    /// The high watermark that the leader of the current epoch has told this follower.
+    told: Offset,
 }
 
 /// This node's replica.
@@ -161,6 +163,7 @@ impl Replica {
             let others = self.others.get_or_insert_default();
             if is_elected {
                 others.progress.clear();
+                others.told = Offset::ZERO;
             }
             others.progress.retain(|progress| decision.replicas.contains(&progress.node));
             for node in decision.replicas.iter().copied().filter(|node| *node != self.node) {
@@ -379,6 +382,15 @@ impl Replica {
             })
     }
 
+    /// Whether a follower is in sync and has all records, and all of them are committed. Its fetches change nothing
+    /// then.
+    #[must_use]
+    pub fn is_settled(&self, node: NodeId) -> bool {
+        let has_all = |progress: &Progress| progress.node == node && progress.end == self.log_end;
+        let is_in_sync = |others: &Others| others.isr.contains(&node) && others.progress.iter().any(has_all);
+        self.leads() && self.high_watermark == self.log_end && self.others.as_deref().is_some_and(is_in_sync)
+    }
+
     /// The change of the ISR that is due: followers that were not caught up for `lag_max_ms` go, and those that have
     /// all that is committed come. One at a time is asked for, until [`Replica::follow`] or [`Replica::on_refused`].
     pub fn wish(&mut self, now: Monotonic, lag_max_ms: i64) -> Option<IsrWish> {
@@ -414,10 +426,14 @@ impl Replica {
         self.advance()
     }
 
-    /// The offset that a follower fetches from.
+    /// The offset that a follower fetches from: the end of what is on its disk, since the leader counts on that.
+    ///
+    /// A follower that catches up does not wait for its disk. An offset below the leader's high watermark neither
+    /// commits a record nor admits the follower to the ISR.
     #[must_use]
     pub fn fetch_from(&self) -> Offset {
-        self.own_end()
+        let is_catching_up = self.others.as_ref().is_some_and(|others| self.log_end < others.told);
+        if is_catching_up { self.log_end } else { self.own_end() }
     }
 
     /// The leader has answered that everything below `high_watermark` is committed; true when it moved.
@@ -425,6 +441,7 @@ impl Replica {
         let before = self.high_watermark;
         if !self.leads() {
             self.high_watermark = before.max(high_watermark.min(self.log_end));
+            self.others.iter_mut().for_each(|others| others.told = high_watermark);
         }
         self.high_watermark > before
     }

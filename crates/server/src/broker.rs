@@ -3,6 +3,7 @@
 
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
 use crate::api::envelope;
+use crate::api::records::fetch::FollowerFetches;
 use crate::authentication::Authentication;
 use crate::coordinators::markers::Tellings;
 use crate::coordinators::{Cuts, Driver, GroupCoordinator, ProducerIds, ShareCoordinator, TransactionCoordinator};
@@ -101,6 +102,7 @@ pub(crate) struct Broker {
     pub(crate) controller: ControllerLink,
     pub(crate) log_dirs: Arc<Vec<LogDirHandle>>,
     pub(crate) sessions: Mutex<FetchSessions>,
+    pub(crate) follower_fetches: FollowerFetches,
     pub(crate) producer_ids: ProducerIds,
     /// Wakes the coordinators' thread.
     pub(crate) driver: Arc<Driver>,

@@ -100,6 +100,7 @@ impl Replicas {
 
     /// Copies and asks, until it is dropped. Has to run where local tasks can be spawned.
     pub(crate) async fn run(broker: Arc<Broker>) {
+        broker.replicas.peers.run_on_this_loop();
         tokio::task::spawn_local(in_sync::run(Arc::clone(&broker)));
         let mut known = BTreeSet::new();
         loop {

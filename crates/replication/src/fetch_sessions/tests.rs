@@ -1,5 +1,6 @@
 use super::{FetchKind, FetchSessions, Fetched, PartitionKey, PartitionRequest, SessionRequest, SessionTopic};
 use base::{ErrorCode, Monotonic, SeededRng, Uuid};
+use std::time::Duration;
 
 fn key(partition: i32) -> PartitionKey {
     (SessionTopic::Id(Uuid(9)), partition)
@@ -117,4 +118,45 @@ fn s48_sessions_are_bounded_in_partitions_too() {
     assert!(matches!(sessions.begin(later, request(0, 0, &[1, 2, 3, 4, 5, 6, 7, 8])), Ok((FetchKind::Full(_), _))));
     assert_eq!((sessions.len(), sessions.held), (1, 8));
     assert!(matches!(sessions.begin(later, request(0, 0, &[0; 11])), Ok((FetchKind::Sessionless, _))));
+}
+
+fn indexes(partitions: &[(PartitionKey, PartitionRequest)]) -> Vec<i32> {
+    partitions.iter().map(|(key, _)| key.1).collect()
+}
+
+#[test]
+fn a_resting_partition_is_left_out_until_it_is_woken_or_named() {
+    let mut sessions = FetchSessions::new(10, SeededRng::new(1));
+    let id = opened(&mut sessions, &[0, 1, 2, 3]);
+    sessions.rest(id, [0, 1, 2].map(key).iter(), Monotonic(0), Duration::from_secs(5));
+    assert_eq!(indexes(&sessions.begin(Monotonic(0), request(id, 1, &[])).unwrap().1), [3]);
+    [1, 1, 3, 9].map(key).iter().for_each(|key| sessions.wake(id, key));
+    assert_eq!(indexes(&sessions.take_woken(id)), [1], "the waiting fetch has 3 already, and gets 1 once");
+    assert_eq!(indexes(&sessions.take_woken(id)), []);
+    assert_eq!(indexes(&sessions.begin(Monotonic(0), request(id, 2, &[0, 4])).unwrap().1), [0, 1, 3, 4]);
+    assert_eq!(indexes(&sessions.take_woken(id)), [], "the fetch has begun with them");
+    let fewer = SessionRequest { forgotten: vec![key(0)], ..request(id, 3, &[]) };
+    assert_eq!(indexes(&sessions.begin(Monotonic(0), fewer).unwrap().1), [1, 2, 3, 4]);
+}
+
+/// Else the leader would take a follower out of the ISR of a partition that only gets no records.
+#[test]
+fn every_resting_partition_is_swept_within_two_periods() {
+    const PERIOD_MS: i64 = 1_000;
+    for (partitions, step_ms) in [(1, 10), (7, 1), (7, 280), (1_000, 3), (1_000, 500)] {
+        let all: Vec<i32> = (0..partitions).collect();
+        let mut sessions = FetchSessions::new(10, SeededRng::new(1));
+        let id = opened(&mut sessions, &all);
+        let (mut seen_ms, mut awake, mut looks) = (vec![0; all.len()], all, 0);
+        for (epoch, now_ms) in (1..).zip((0..10 * PERIOD_MS).step_by(step_ms)) {
+            let now = Monotonic(0).plus_millis(now_ms);
+            let keys: Vec<PartitionKey> = awake.into_iter().map(key).collect();
+            sessions.rest(id, keys.iter(), now, Duration::from_millis(PERIOD_MS as u64));
+            awake = indexes(&sessions.begin(now, request(id, epoch, &[])).unwrap().1);
+            awake.iter().for_each(|index| seen_ms[*index as usize] = now_ms);
+            looks += awake.len();
+            assert!(seen_ms.iter().all(|seen| now_ms - seen <= 2 * PERIOD_MS), "{partitions} at {now_ms} ms");
+        }
+        assert!(looks <= 10 * partitions as usize, "{looks} looks at {partitions} partitions in ten periods");
+    }
 }

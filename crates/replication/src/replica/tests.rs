@@ -185,3 +185,35 @@ fn a_consumer_is_sent_to_replicas_in_sync_that_have_its_record() {
     assert_eq!(replica.readable_from(Offset(9)).count(), 0);
     assert_eq!(replica.lag(), 1);
 }
+
+#[test]
+fn r12_a_follower_asks_beyond_its_disk_only_below_the_high_watermark_of_the_same_epoch() {
+    let mut replica = Replica::new(NodeId(2), true, Offset(10), Offset(10));
+    assert!(replica.follow(at(0), &decision(1, &[1, 3])));
+    replica.on_appended(Offset(20));
+    replica.on_answered(Offset(50));
+    assert_eq!(replica.fetch_from(), Offset(20));
+    let mut elsewhere = replica.clone();
+    assert!(
+        elsewhere.follow(at(0), &Decision { leader: NodeId(3), leader_epoch: LeaderEpoch(5), ..decision(2, &[3]) })
+    );
+    assert_eq!(elsewhere.fetch_from(), Offset(10), "another leader may have a lower high watermark");
+    replica.on_appended(Offset(50));
+    assert_eq!(replica.fetch_from(), Offset(10), "from 50 it would be admitted to the ISR");
+    replica.on_durable(Offset(50));
+    assert_eq!(replica.fetch_from(), Offset(50));
+}
+
+#[test]
+fn a_follower_is_settled_only_in_sync_and_with_everything_committed() {
+    let mut replica = leader(&[1, 2]);
+    replica.on_fetched(at(0), follower(3), Offset(10));
+    assert!(!replica.is_settled(NodeId(2)), "it has not fetched");
+    replica.on_fetched(at(0), follower(2), Offset(10));
+    assert!(replica.is_settled(NodeId(2)) && !replica.is_settled(NodeId(3)), "3 has yet to join");
+    replica.on_appended(Offset(11));
+    replica.on_fetched(at(0), follower(2), Offset(11));
+    assert!(!replica.is_settled(NodeId(2)), "it has yet to hear that the record is committed");
+    replica.on_durable(Offset(11));
+    assert!(replica.is_settled(NodeId(2)));
+}

@@ -161,6 +161,7 @@ fn assemble(
         quorum,
         controller,
         log_dirs: dirs.handles,
+        follower_fetches: Default::default(),
         sessions: Mutex::new(FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64()))),
         producer_ids: ProducerIds::default(),
         driver: coordinators.driver,

@@ -101,6 +101,8 @@ pub(crate) enum Event {
     Visible,
     /// There are more records: followers copy them before they are visible.
     Appended,
+    /// There is anything to tell this follower, in whose session the partition rests.
+    Changed(NodeId),
     /// More of the log is on disk.
     Durable,
     /// A follower's log starts later.
@@ -151,6 +153,12 @@ impl State {
     /// Takes those out that wait for an event.
     fn waiting_for(&mut self, event: Event) -> Vec<Arc<Signal>> {
         self.readers.extract_if(.., |(_, of)| *of == event).map(|(signal, _)| signal).collect()
+    }
+
+    /// Takes the signals of followers out: of their waiting fetches, and of the sessions in which the partition rests.
+    fn followers(&mut self) -> Vec<Arc<Signal>> {
+        let is_follower = |(_, of): &mut (Arc<Signal>, Event)| matches!(of, Event::Appended | Event::Changed(_));
+        self.readers.extract_if(.., is_follower).map(|(signal, _)| signal).collect()
     }
 
     /// Those whom a moved high watermark wakes.
@@ -317,62 +325,6 @@ impl Partition {
         self.lock().is_committed(awaited)
     }
 
-    /// As [`Partition::is_committed`]; when they are not, `signal` is told once they are or may never be, and the
-    /// commit is asked for with `together`.
-    pub(crate) fn wait_committed(
-        self: &Arc<Self>,
-        awaited: Awaited,
-        signal: &Arc<Signal>,
-        together: &mut Together,
-    ) -> Result<bool, Refusal> {
-        let mut state = self.lock();
-        let committed = state.is_committed(awaited)?;
-        let mut enqueue = Queued::No;
-        if !committed {
-            state.commits.push((awaited, Arc::clone(signal)));
-            enqueue = state.queue(Queued::Now);
-        }
-        drop(state);
-        if enqueue != Queued::No {
-            together.add(self);
-        }
-        Ok(committed)
-    }
-
-    /// Tells `signal` once after the next such event.
-    pub(crate) fn watch(self: &Arc<Self>, signal: &Arc<Signal>, event: Event) {
-        let mut state = self.lock();
-        if !state.readers.iter().any(|(known, of)| Arc::ptr_eq(known, signal) && *of == event) {
-            state.readers.push((Arc::clone(signal), event));
-        }
-        let enqueue = if event == Event::Appended { Queued::No } else { state.queue(Queued::Now) };
-        drop(state);
-        self.enqueue(enqueue);
-    }
-
-    /// Tells `signal` once more of the log is on disk, for which a commit is asked for with `together`; false when all
-    /// of it is.
-    pub(crate) fn wait_durable(self: &Arc<Self>, signal: &Arc<Signal>, together: &mut Together) -> bool {
-        let mut state = self.lock();
-        if !state.replica.awaits_sync() || state.deleted || state.log.offline().is_some() {
-            return false;
-        }
-        state.readers.push((Arc::clone(signal), Event::Durable));
-        let enqueue = state.queue(Queued::Now);
-        drop(state);
-        if enqueue != Queued::No {
-            together.add(self);
-        }
-        true
-    }
-
-    /// Takes `signal` off all lists.
-    pub(crate) fn forget(&self, signal: &Arc<Signal>) {
-        let mut state = self.lock();
-        state.readers.retain(|(known, _)| !Arc::ptr_eq(known, signal));
-        state.commits.retain(|(_, known)| !Arc::ptr_eq(known, signal));
-    }
-
     /// Takes over what the controller has decided.
     pub(crate) fn follow(&self, now: Monotonic, decision: &Decision, metrics: &ReplicaMetrics) {
         let mut state = self.lock();
@@ -392,6 +344,7 @@ impl Partition {
         }
         let mut moved = state.moved(before);
         moved.woken.extend(state.waiting_for(Event::Deleted));
+        moved.woken.extend(state.followers());
         if state.replica.leader() != known {
             // Only a leader says where an epoch begins; a follower learns it from the batches.
             if state.replica.leads() {

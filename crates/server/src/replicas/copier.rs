@@ -1,24 +1,23 @@
 //! Copies partitions from one leader: one fetch after the other, in a session of which only changes are named.
 //!
 //! Under fsync a follower asks for what follows the records that are on its disk, so that the leader may count on them.
-//! So each round ends with one commit for all that it has brought.
+//! So each round ends with one commit for all that it has brought. A follower that catches up leaves that commit to
+//! the background until it has reached the leader's high watermark.
+//!
+//! A fetch may wait at the leader for `replica.fetch.wait.max.ms`. When there is another partition to copy meanwhile,
+//! the copier ends that wait with a nudge (`crates/server/src/api/records/fetch/followers.rs`).
+
+mod truncate;
 
 use super::{Key, Side, address_of};
-use crate::broker::{Broker, broker_config};
-use crate::node::checkpoint_recovery_points;
+use crate::broker::Broker;
 use crate::partitions::partition::{Copied, Partition, Signal, Together};
-use crate::tiers::StateAfter;
 use base::{ErrorCode, LeaderEpoch, NodeId, Offset, Refusal};
-use net::PeerError;
+use net::{Address, Outbound, PeerError, Peers};
 use parking_lot::Mutex;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
-use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use protocol::messages::offset_for_leader_epoch_request::{
-    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
-};
 use protocol::wire::Records;
-use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -27,17 +26,13 @@ use tokio::time::{Duration, Instant};
 
 /// The version that nodes of one release speak to each other.
 const FETCH_VERSION: i16 = 18;
-const LIST_OFFSETS_VERSION: i16 = 11;
-const EPOCHS_VERSION: i16 = 4;
-const EARLIEST: i64 = -2;
-const LATEST: i64 = -1;
-/// The first offset on the leader's disk, and the first that tiered storage lacks (KIP-1023).
-const EARLIEST_LOCAL: i64 = -4;
-const EARLIEST_PENDING_UPLOAD: i64 = -6;
 /// Beyond the time that the leader may wait for records.
 const PATIENCE: Duration = Duration::from_secs(3);
 /// After an error of the leader. Most of them are over with the next change of the metadata.
 const PAUSE: Duration = Duration::from_millis(50);
+/// The pause after a partition's first error, which doubles up to [`PAUSE`]. A new leader hears of its election a few
+/// milliseconds before or after its followers.
+const FIRST_PAUSE: Duration = Duration::from_millis(4);
 /// A throttle may be lifted meanwhile, so the copier looks again after this time.
 const THROTTLED_MAX: Duration = Duration::from_secs(1);
 /// How long a commit may take before the copier looks again whether the disk has failed.
@@ -61,6 +56,19 @@ impl Line {
         self.changes.lock().insert(key, None);
         self.has_changed.notify_one();
     }
+
+    /// Waits until there are changes, or `until` has come.
+    async fn wait(&self, until: Option<Instant>) {
+        let changed = async {
+            while self.changes.lock().is_empty() {
+                self.has_changed.notified().await;
+            }
+        };
+        match until {
+            Some(until) => drop(tokio::time::timeout_at(until, changed).await),
+            None => changed.await,
+        }
+    }
 }
 
 /// A partition that is copied.
@@ -70,6 +78,8 @@ struct Followed {
     asked: Option<Copied>,
     /// Nothing is asked before.
     paused_until: Option<Instant>,
+    /// The pause after its next error.
+    backoff: Duration,
 }
 
 /// The outcome of a partition in a round, when it is not just records.
@@ -111,7 +121,7 @@ impl Copier {
             self.finish_commits().await;
             let wanted = self.wanted();
             if !self.followed.values().any(|followed| followed.asked.is_some()) && wanted.is_empty() {
-                self.wait().await;
+                self.line.wait(self.end_of_pause()).await;
                 continue;
             }
             if !self.round(&wanted).await {
@@ -127,7 +137,7 @@ impl Copier {
             let asked = before.and_then(|before| before.asked);
             match partition {
                 Some(partition) => {
-                    self.followed.insert(key, Followed { partition, asked, paused_until: None });
+                    self.followed.insert(key, Followed { partition, asked, paused_until: None, backoff: FIRST_PAUSE });
                     self.changed.insert(key);
                 }
                 None if asked.is_some() => drop(self.forgotten.insert(key)),
@@ -136,8 +146,8 @@ impl Copier {
         }
     }
 
-    /// Waits for what another copier has appended, from an earlier leader, and what this node has as the leader: a
-    /// partition is asked for from the end of its log, and all of that has to be on disk.
+    /// Waits until each partition can be fetched from the end of its log, which mostly means that all of it is on disk.
+    /// The records may be of the last round, of another copier, or from this node's time as the leader.
     async fn finish_commits(&self) {
         let partitions =
             self.changed.iter().filter_map(|key| self.followed.get(key)).map(|followed| &followed.partition);
@@ -149,13 +159,9 @@ impl Copier {
         }
     }
 
-    /// Waits until there is something to copy, or a pause is over.
-    async fn wait(&self) {
-        let changed = self.line.has_changed.notified();
-        match self.followed.values().filter_map(|followed| followed.paused_until).min() {
-            Some(until) => drop(tokio::time::timeout_at(until, changed).await),
-            None => changed.await,
-        }
+    /// When the first pause of a partition ends. A paused partition stays among those that have changed.
+    fn end_of_pause(&self) -> Option<Instant> {
+        self.changed.iter().filter_map(|key| self.followed.get(key)?.paused_until).min()
     }
 
     /// The partitions that the session has to be told of, with their places.
@@ -185,9 +191,9 @@ impl Copier {
         wanted
     }
 
-    /// The next fetch names everything.
+    /// The next fetch names everything. It also names the old session, so that the leader forgets it.
     fn begin_session(&mut self) {
-        self.session = (0, 0);
+        self.session.1 = 0;
         self.forgotten.clear();
         for (key, followed) in &mut self.followed {
             followed.asked = None;
@@ -200,11 +206,21 @@ impl Copier {
         let Some(address) = address_of(&self.broker, self.leader) else { return false };
         let request = self.request(wanted);
         let waits = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs())) + PATIENCE;
-        let peers = Arc::clone(&self.broker.replicas.peers);
+        let (peers, line) = (Arc::clone(&self.broker.replicas.peers), Arc::clone(&self.line));
+        let has_more = line.wait(self.end_of_pause());
         let mut outcomes = Vec::new();
-        let answered = peers
-            .exchange(&address, &request, FETCH_VERSION, waits, |response| self.take(&response, &mut outcomes))
-            .await;
+        let answered = {
+            let take = |response: FetchResponse<'_>| self.take(&response, &mut outcomes);
+            let mut answer = std::pin::pin!(peers.exchange(&address, &request, FETCH_VERSION, waits, take));
+            tokio::select! {
+                biased;
+                answered = &mut answer => answered,
+                () = has_more => {
+                    nudge(&*peers, &address, &request.replica_state, waits);
+                    answer.await
+                }
+            }
+        };
         match answered {
             Ok(Ok(())) => {}
             Ok(Err(code)) => {
@@ -292,7 +308,7 @@ impl Copier {
         Ok(())
     }
 
-    fn taken(&self, partition: &Partition, epoch: LeaderEpoch, data: &PartitionData<'_>) -> Option<Outcome> {
+    fn taken(&self, partition: &Arc<Partition>, epoch: LeaderEpoch, data: &PartitionData<'_>) -> Option<Outcome> {
         match ErrorCode::from_code(data.error_code) {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::OffsetOutOfRange) => return Some(Outcome::OutOfRange),
@@ -318,9 +334,9 @@ impl Copier {
         }
     }
 
-    /// Cuts what has to be cut, and waits until all that was appended is as durable as its topic asks for.
+    /// Acts on the outcomes of a round: cuts logs, pauses partitions, and writes new log starts down.
     async fn settle(&mut self, outcomes: Vec<(Key, LeaderEpoch, Outcome)>) {
-        let (mut appended, mut starts) = (Vec::new(), BTreeSet::new());
+        let mut starts = BTreeSet::new();
         for (key, epoch, outcome) in outcomes {
             let Some(partition) = self.followed.get(&key).map(|followed| Arc::clone(&followed.partition)) else {
                 continue;
@@ -336,7 +352,6 @@ impl Copier {
                     if partition.wants_start() {
                         starts.insert(partition.dir());
                     }
-                    appended.push(partition);
                     continue;
                 }
                 Outcome::Diverges(shared, end) => self.cut(&partition, epoch, (shared, end)),
@@ -346,10 +361,12 @@ impl Copier {
             };
             if let Err(refusal) = settled {
                 refusal.iter().for_each(|refusal| tell(&partition, refusal));
-                self.pause(key, PAUSE);
+                self.back_off(key);
             }
         }
-        wait_durable(&appended).await;
+        if !starts.is_empty() {
+            self.finish_commits().await;
+        }
         // The next fetch tells the leader where this log starts, which DeleteRecords waits for.
         for dir in starts {
             let _kept_or_offline = self.broker.log_dirs[dir].flusher.want_log_starts().await;
@@ -370,6 +387,14 @@ impl Copier {
         }
     }
 
+    /// Pauses a partition after an error, for longer each time until the metadata say something new of it.
+    fn back_off(&mut self, key: Key) {
+        let Some(followed) = self.followed.get_mut(&key) else { return };
+        let time = followed.backoff;
+        followed.backoff = PAUSE.min(time * 2);
+        self.pause(key, time);
+    }
+
     /// Takes a partition out of the session for a moment.
     fn pause(&mut self, key: Key, time: Duration) {
         if let Some(followed) = self.followed.get_mut(&key) {
@@ -379,127 +404,13 @@ impl Copier {
             }
         }
     }
+}
 
-    fn cut(
-        &self,
-        partition: &Partition,
-        epoch: LeaderEpoch,
-        shared: (LeaderEpoch, Offset),
-    ) -> Result<(), Option<Refusal>> {
-        let to = partition.prepare_cut(epoch, shared)?;
-        checkpoint_recovery_points(&self.broker, partition.dir()).map_err(|error| {
-            Refusal::new(ErrorCode::KafkaStorageError, format!("a checkpoint could not be written: {error}"))
-        })?;
-        Ok(partition.cut(epoch, to)?)
-    }
-
-    /// The leader has nothing where this log ends: it has deleted that, or never had it.
-    async fn find_place(&self, partition: &Partition, epoch: LeaderEpoch) -> Result<(), Option<Refusal>> {
-        let (start, end) = (self.list(partition, EARLIEST).await?, self.list(partition, LATEST).await?);
-        let Some(copied) = partition.copied() else { return Ok(()) };
-        if copied.log_end > end {
-            return self.cut(partition, epoch, (copied.last_epoch, end));
-        }
-        if copied.log_end < start {
-            partition.prepare_cut(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
-            checkpoint_recovery_points(&self.broker, partition.dir()).map_err(|error| {
-                Refusal::new(ErrorCode::KafkaStorageError, format!("a checkpoint could not be written: {error}"))
-            })?;
-            partition.begin_at(epoch, start)?;
-        }
-        Ok(())
-    }
-
-    /// Begins after what tiered storage holds: where the leader's disk begins, or where the store ends
-    /// (`follower.fetch.last.tiered.offset.enable`). The state at that place comes from the store, out of a copy that
-    /// holds the leader's records: the leader has the epoch of its last record up to there, too.
-    async fn begin_after_tiers(
-        &self,
-        key: Key,
-        partition: &Partition,
-        epoch: LeaderEpoch,
-    ) -> Result<(), Option<Refusal>> {
-        let tiers = self.broker.tiers.as_ref().ok_or_else(|| {
-            let why = "the leader has moved its records to tiered storage, which is off on this node";
-            Refusal::new(ErrorCode::KafkaStorageError, why)
-        })?;
-        let is_late = {
-            let image = self.broker.quorum.borrowed_image();
-            let value = broker_config(&self.broker.config, &image, "follower.fetch.last.tiered.offset.enable");
-            value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
-        };
-        let place = if is_late { EARLIEST_PENDING_UPLOAD } else { EARLIEST_LOCAL };
-        let (log_start, place) = (self.list(partition, EARLIEST).await?, self.list(partition, place).await?);
-        let before = Offset(place.0 - 1);
-        for (copied, of_last) in tiers.holding(key, before) {
-            if self.epoch_end(partition, of_last).await? < place {
-                continue;
-            }
-            let end = copied.segment.end();
-            let StateAfter { epochs, producers } = tiers.fetch_state(copied).await?;
-            partition.prepare_cut(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
-            checkpoint_recovery_points(&self.broker, partition.dir()).map_err(|error| {
-                Refusal::new(ErrorCode::KafkaStorageError, format!("a checkpoint could not be written: {error}"))
-            })?;
-            partition.begin_tiered(epoch, (end, log_start), &epochs, &producers)?;
-            tracing::info!(partition = %partition.tp, %log_start, from = %end, "the replica begins after tiered storage");
-            return Ok(());
-        }
-        // This node may not have read yet which copies there are.
-        Err(None)
-    }
-
-    /// Where an epoch ended in the leader's log; -1 when the leader does not have it.
-    async fn epoch_end(&self, partition: &Partition, epoch: LeaderEpoch) -> Result<Offset, Option<Refusal>> {
-        let address = address_of(&self.broker, self.leader).ok_or(None)?;
-        let asked = OffsetForLeaderPartition {
-            partition: partition.tp.partition.0,
-            current_leader_epoch: -1,
-            leader_epoch: epoch.0,
-            ..OffsetForLeaderPartition::default()
-        };
-        let topic = OffsetForLeaderTopic {
-            topic: Cow::Owned(partition.tp.topic.to_string()),
-            partitions: vec![asked],
-            ..OffsetForLeaderTopic::default()
-        };
-        let request = OffsetForLeaderEpochRequest {
-            replica_id: self.broker.node_id.0,
-            topics: vec![topic],
-            ..OffsetForLeaderEpochRequest::default()
-        };
-        let peers = &self.broker.replicas.peers;
-        let end = peers.exchange(&address, &request, EPOCHS_VERSION, PATIENCE, |response| {
-            let one = response.topics.first()?.partitions.first()?;
-            let is_same = one.error_code == ErrorCode::None.code() && one.leader_epoch == epoch.0;
-            Some(Offset(if is_same { one.end_offset } else { -1 }))
-        });
-        end.await.ok().flatten().ok_or(None)
-    }
-
-    /// The first or the last offset of the leader's log.
-    async fn list(&self, partition: &Partition, timestamp: i64) -> Result<Offset, Option<Refusal>> {
-        let address = address_of(&self.broker, self.leader).ok_or(None)?;
-        let asked = ListOffsetsPartition {
-            partition_index: partition.tp.partition.0,
-            current_leader_epoch: -1,
-            timestamp,
-            ..ListOffsetsPartition::default()
-        };
-        let topic = ListOffsetsTopic {
-            name: Cow::Owned(partition.tp.topic.to_string()),
-            partitions: vec![asked],
-            ..ListOffsetsTopic::default()
-        };
-        let request =
-            ListOffsetsRequest { replica_id: self.broker.node_id.0, topics: vec![topic], ..Default::default() };
-        let peers = &self.broker.replicas.peers;
-        let offset = peers.exchange(&address, &request, LIST_OFFSETS_VERSION, PATIENCE, |response| {
-            let one = response.topics.first()?.partitions.first()?;
-            (one.error_code == ErrorCode::None.code() && one.offset >= 0).then_some(Offset(one.offset))
-        });
-        offset.await.ok().flatten().ok_or(None)
-    }
+/// Asks the leader to answer this follower's waiting fetch now. A nudge that fails only costs that wait.
+fn nudge(peers: &dyn Peers, leader: &Address, follower: &ReplicaState, timeout: Duration) {
+    let request = FetchRequest { replica_state: follower.clone(), session_epoch: -1, ..FetchRequest::default() };
+    let request = Outbound::new(&request, FETCH_VERSION, timeout).expect("an empty Fetch fits its version");
+    peers.ask(leader, request, Box::new(drop));
 }
 
 fn tell(partition: &Partition, refusal: &Refusal) {

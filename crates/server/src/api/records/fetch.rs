@@ -13,10 +13,12 @@ use protocol::messages::fetch_request::FetchRequest;
 use replication::SessionTopic;
 use std::sync::Arc;
 
+mod followers;
 mod plan;
 mod respond;
 mod tiered;
 
+pub(crate) use followers::FollowerFetches;
 use plan::{Plan, Target};
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
@@ -24,12 +26,16 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     if let Err(reason) = crate::api::check_named(named) {
         return Reply::Close(reason);
     }
-    let plan = match Plan::make(broker, caller, request) {
+    let mut plan = match Plan::make(broker, caller, request) {
         Ok(plan) => plan,
         Err(code) => {
             return caller.refuse(request, &Refusal::new(code, "the fetch session is not as the client has it"));
         }
     };
+    let is_nudge = plan.is_replica && plan.kind.session().is_none() && plan.targets.is_empty();
+    if let Some(follower) = plan.follower.filter(|_| is_nudge) {
+        followers::nudge(broker, follower.node);
+    }
     let attempt = Attempt::run(broker, &plan);
     if attempt.is_enough(&plan) && !attempt.is_tiered {
         return match respond::encode(broker, caller, &plan, attempt) {
@@ -39,10 +45,14 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     }
     let deadline = broker.clock.monotonic().plus_millis(i64::from(plan.max_wait_ms));
     let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let signal = Arc::new(Signal::default());
+    // Now, and not in the future: a nudge may be the next frame that was read.
+    let listed = followers::list(&broker, &plan, &signal);
     Reply::Later(Box::pin(async move {
+        let _listed = listed;
         let attempt = match attempt.is_tiered {
             true => attempt,
-            false => wait_for_bytes(&broker, caller.timers(), &plan, deadline).await,
+            false => wait_for_bytes(&broker, caller.timers(), &mut plan, &signal, deadline).await,
         };
         let attempt = tiered::bring(&broker, caller.timers(), &plan, attempt, deadline).await;
         let answer = respond::encode(&broker, &caller, &plan, attempt);
@@ -79,7 +89,8 @@ impl Attempt {
                     attempt.is_tiered |= read.is_tiered;
                 }
                 // As in Kafka. Clients have no other backoff: else they ask for a deleted topic without a pause.
-                Err(_) => attempt.urgent |= !target.is_unknown(),
+                // Followers have one, and mostly ask for a new topic that this node is about to hear of.
+                Err(_) => attempt.urgent |= !target.is_unknown() || plan.follower.is_some(),
             }
             attempt.outcomes.push(outcome);
         }
@@ -89,8 +100,9 @@ impl Attempt {
     fn is_enough(&self, plan: &Plan) -> bool {
         // Kafka answers for a deleted topic alone at once, each time, and a Java consumer asks again some hundred times
         // a second. Here only the first answer comes at once.
-        let is_told = plan.is_repeated && !plan.targets.is_empty();
-        let has_time = plan.max_wait_ms > 0 && (is_told || !plan.targets.iter().all(Target::is_unknown));
+        let is_unknown = !plan.is_repeated && plan.targets.iter().all(Target::is_unknown);
+        let all_rest = plan.targets.is_empty() && plan.is_replica;
+        let has_time = plan.max_wait_ms > 0 && (all_rest || !is_unknown);
         self.urgent || self.bytes >= plan.bytes_min || !(has_time || self.waits_for_sync())
     }
 
@@ -156,35 +168,47 @@ fn nearer(broker: &Broker, partition: &Partition, rack: &str, offset: Offset) ->
     partition.readable_from(offset).into_iter().find(is_there)
 }
 
-async fn wait_for_bytes(broker: &Broker, timers: &Timers, plan: &Plan, deadline: Monotonic) -> Attempt {
+async fn wait_for_bytes(
+    broker: &Broker,
+    timers: &Timers,
+    plan: &mut Plan,
+    signal: &Arc<Signal>,
+    deadline: Monotonic,
+) -> Attempt {
     let sync_deadline = broker.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
-    let signal = Arc::new(Signal::default());
-    let watched: Vec<&Arc<Partition>> =
-        plan.targets.iter().filter_map(|target| target.partition.as_ref().ok()).collect();
-    let _watch = Watch { watched: &watched, signal: &signal };
-    let event = if plan.follower.is_some() { Event::Appended } else { Event::Visible };
+    let watch = Watch { plan, signal };
+    let is_follower = watch.plan.follower.is_some();
+    let event = if is_follower { Event::Appended } else { Event::Visible };
     loop {
+        watch.plan.add_woken(broker);
         // Watch first, read second: an append between the two is then seen by one of them.
-        watched.iter().for_each(|partition| partition.watch(&signal, event));
-        let attempt = Attempt::run(broker, plan);
-        if attempt.is_enough(plan) || attempt.is_tiered {
+        watch.partitions().for_each(|partition| partition.watch(signal, event));
+        let attempt = Attempt::run(broker, watch.plan);
+        let is_nudged = is_follower && signal.take_doubt();
+        if attempt.is_enough(watch.plan) || attempt.is_tiered || is_nudged {
             return attempt;
         }
         let until = if attempt.waits_for_sync() { deadline.max(sync_deadline) } else { deadline };
-        if !broker.wait(timers, &signal, until).await {
-            return Attempt::run(broker, plan);
+        if !broker.wait(timers, signal, until).await {
+            return Attempt::run(broker, watch.plan);
         }
     }
 }
 
 /// Takes the signal off the partitions' lists however the wait ends, also when the connection closes.
 struct Watch<'w> {
-    watched: &'w [&'w Arc<Partition>],
+    plan: &'w mut Plan,
     signal: &'w Arc<Signal>,
+}
+
+impl Watch<'_> {
+    fn partitions(&self) -> impl Iterator<Item = &Arc<Partition>> {
+        self.plan.targets.iter().filter_map(|target| target.partition.as_ref().ok())
+    }
 }
 
 impl Drop for Watch<'_> {
     fn drop(&mut self) {
-        self.watched.iter().for_each(|partition| partition.forget(self.signal));
+        self.partitions().for_each(|partition| partition.forget(self.signal));
     }
 }

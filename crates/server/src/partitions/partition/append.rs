@@ -192,7 +192,7 @@ impl Partition {
         let end = state.log.log_end();
         // An observer of the partition looks at its high watermark after an append of its own.
         let mut woken = if state.replica.on_appended(end) { state.woken() } else { Vec::new() };
-        woken.extend(state.waiting_for(Event::Appended));
+        woken.extend(state.followers());
         let written = Written::new(appended, epoch, state.replica.high_watermark());
         let has_reader = state.readers.iter().any(|(_, event)| *event == Event::Visible);
         let is_waited_for = acks == -1 || !state.commits.is_empty() || has_reader;

@@ -1,15 +1,16 @@
 //! Copying from the leader: what a follower appends, and where it cuts its log.
 
 use super::append::append_refusal;
-use super::{Partition, offline, wake};
+use super::{Partition, Queued, offline, wake};
 use base::{ErrorCode, LeaderEpoch, Offset, Refusal, Timestamp};
 use record::Batches;
+use std::sync::Arc;
 use storage::{AppendError, DiskError, Log, LogError};
 
 /// Where a follower stands in its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct Copied {
-    /// The offset that it asks for next: under fsync that of the first record that is not on disk.
+    /// The offset that it asks for next: under fsync the first that is not on disk, unless it is catching up.
     pub(crate) next: Offset,
     /// The end of its log.
     pub(crate) log_end: Offset,
@@ -46,7 +47,7 @@ impl Partition {
     /// # Errors
     /// NOT_LEADER_OR_FOLLOWER when the answer is of an epoch that is over, and those of the disk.
     pub(crate) fn append_copied(
-        &self,
+        self: &Arc<Self>,
         epoch: LeaderEpoch,
         bytes: &[u8],
         high_watermark: Offset,
@@ -78,7 +79,10 @@ impl Partition {
         // Records that the leader has deleted go here too.
         let start = log_start.min(state.replica.high_watermark());
         state.wanted_start = state.wanted_start.max(start);
+        // The copier asks for a commit at once, unless it is catching up.
+        let enqueue = if state.replica.fetch_from() == end { state.queue(Queued::Later) } else { Queued::No };
         drop(state);
+        self.enqueue(enqueue);
         wake(woken);
         Ok(whole > 0)
     }

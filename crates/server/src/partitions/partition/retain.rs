@@ -1,6 +1,6 @@
 //! Records that a partition gives up: by DeleteRecords and by retention.
 
-use super::{Event, Partition, Signal};
+use super::{Event, Partition, Signal, wake};
 use base::{ErrorCode, LeaderEpoch, Monotonic, Offset, Refusal, Timestamp};
 use std::sync::Arc;
 use storage::{Deletion, OffsetCheckpoint, ReadError};
@@ -53,11 +53,14 @@ impl Partition {
         if state.log.offline().is_some() || state.deleted || self.dir() != dir {
             return None;
         }
-        let high_watermark = state.replica.high_watermark();
+        let (high_watermark, before) = (state.replica.high_watermark(), state.log.log_start());
         if let Err(refusal) = state.log.delete_records(start, high_watermark) {
             tracing::error!(partition = %self.tp, %refusal, "the log start cannot be moved");
         }
         let dropped = state.log.drop_deleted();
+        let followers = if state.log.log_start() > before { state.followers() } else { Vec::new() };
+        drop(state);
+        wake(followers);
         dropped.unwrap_or_else(|error| {
             tracing::error!(partition = %self.tp, %error, "deleted segments cannot be dropped");
             self.home.load().committer.break_with(&error);

@@ -1,7 +1,8 @@
 //! How requests wait at partitions: one that waits for several is woken once, and the commits that it waits for are
 //! asked for at once.
 
-use super::Partition;
+use super::{Event, Partition, Queued};
+use base::{Awaited, LeaderEpoch, NodeId, Offset, Refusal};
 use disks::{Commit, Committer};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -43,7 +44,7 @@ impl Signal {
     }
 
     /// One of those that will tell next may never have what the request waits for.
-    pub(super) fn doubt(&self) {
+    pub(crate) fn doubt(&self) {
         self.in_doubt.store(true, Ordering::Release);
     }
 
@@ -55,6 +56,77 @@ impl Signal {
     /// Waits until the request is woken, or ends at once when it was since the last time.
     pub(crate) async fn told(&self) {
         self.notify.notified().await;
+    }
+}
+
+impl Partition {
+    /// As [`Partition::is_committed`]; when they are not, `signal` is told once they are or may never be, and the
+    /// commit is asked for with `together`.
+    pub(crate) fn wait_committed(
+        self: &Arc<Self>,
+        awaited: Awaited,
+        signal: &Arc<Signal>,
+        together: &mut Together,
+    ) -> Result<bool, Refusal> {
+        let mut state = self.lock();
+        let committed = state.is_committed(awaited)?;
+        let mut enqueue = Queued::No;
+        if !committed {
+            state.commits.push((awaited, Arc::clone(signal)));
+            enqueue = state.queue(Queued::Now);
+        }
+        drop(state);
+        if enqueue != Queued::No {
+            together.add(self);
+        }
+        Ok(committed)
+    }
+
+    /// Tells `signal` once after the next such event.
+    pub(crate) fn watch(self: &Arc<Self>, signal: &Arc<Signal>, event: Event) {
+        let mut state = self.lock();
+        if !state.readers.iter().any(|(known, of)| Arc::ptr_eq(known, signal) && *of == event) {
+            state.readers.push((Arc::clone(signal), event));
+        }
+        let enqueue = if event == Event::Appended { Queued::No } else { state.queue(Queued::Now) };
+        drop(state);
+        self.enqueue(enqueue);
+    }
+
+    /// Tells `signal` once more of the log is on disk, for which a commit is asked for with `together`; false when all
+    /// of it is.
+    pub(crate) fn wait_durable(self: &Arc<Self>, signal: &Arc<Signal>, together: &mut Together) -> bool {
+        let mut state = self.lock();
+        if !state.replica.awaits_sync() || state.deleted || state.log.offline().is_some() {
+            return false;
+        }
+        state.readers.push((Arc::clone(signal), Event::Durable));
+        let enqueue = state.queue(Queued::Now);
+        drop(state);
+        if enqueue != Queued::No {
+            together.add(self);
+        }
+        true
+    }
+
+    /// Lets the partition rest in a follower's session: `signal` is told once when there is anything to tell the
+    /// follower. False when there is already, since it fetched at `offset` and was told of `log_start`.
+    pub(crate) fn rest(&self, follower: NodeId, offset: Offset, log_start: Offset, signal: Signal) -> bool {
+        let mut state = self.lock();
+        let is_told = (state.log.log_end(), state.log.log_start()) == (offset, log_start);
+        let rests = is_told && state.check(LeaderEpoch::NONE).is_ok() && state.replica.is_settled(follower);
+        if rests {
+            state.readers.retain(|(_, of)| *of != Event::Changed(follower));
+            state.readers.push((Arc::new(signal), Event::Changed(follower)));
+        }
+        rests
+    }
+
+    /// Takes `signal` off all lists.
+    pub(crate) fn forget(&self, signal: &Arc<Signal>) {
+        let mut state = self.lock();
+        state.readers.retain(|(known, _)| !Arc::ptr_eq(known, signal));
+        state.commits.retain(|(_, known)| !Arc::ptr_eq(known, signal));
     }
 }
 

@@ -44,6 +44,8 @@ pub(super) struct Plan {
     pub(super) max_wait_ms: i32,
     /// The session's last answer told of the same partitions.
     pub(super) is_repeated: bool,
+    /// A follower asks, and has the right to read everything.
+    pub(super) is_replica: bool,
     pub(super) isolation: Isolation,
     /// The follower that asks; `None` for a consumer.
     pub(super) follower: Option<Follower>,
@@ -78,8 +80,12 @@ impl Plan {
         let mut rights = Rights::new(broker, caller, follower.is_some());
         Ok(Plan {
             is_repeated: matches!(kind, FetchKind::Incremental(_)) && request.topics.is_empty(),
+            is_replica: matches!(rights.as_replica, Some(Ok(()))),
             kind,
-            targets: partitions.into_iter().map(|(key, asked)| target(broker, &mut rights, key, asked)).collect(),
+            targets: partitions
+                .into_iter()
+                .map(|(key, asked)| target(broker, rights.check(&key.0), key, asked))
+                .collect(),
             bytes_min: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
             bytes_max,
             max_wait_ms: request.max_wait_ms,
@@ -95,6 +101,13 @@ impl Plan {
                 .map(str::to_owned),
             from_leader: follower.is_some() || version < RACKS_SINCE,
         })
+    }
+
+    /// Adds the partitions of a follower's session that have stopped resting since the plan was made.
+    pub(super) fn add_woken(&mut self, broker: &Broker) {
+        let Some(session) = self.kind.session().filter(|_| self.is_replica) else { return };
+        let woken = broker.sessions.lock().take_woken(session);
+        self.targets.extend(woken.into_iter().map(|(key, asked)| target(broker, Ok(()), key, asked)));
     }
 }
 
@@ -164,8 +177,8 @@ impl<'a> Rights<'a> {
     }
 }
 
-fn target(broker: &Broker, rights: &mut Rights<'_>, key: PartitionKey, asked: PartitionRequest) -> Target {
-    let partition = rights.check(&key.0).and_then(|()| match &key.0 {
+fn target(broker: &Broker, allowed: Result<(), Refusal>, key: PartitionKey, asked: PartitionRequest) -> Target {
+    let partition = allowed.and_then(|()| match &key.0 {
         SessionTopic::Id(id) => broker.partition_by_id(*id, key.1),
         SessionTopic::Name(name) => broker.partition_by_name(name, key.1),
     });

@@ -1,12 +1,13 @@
 //! Builds the answer of a Fetch: what the session has to be told, records as file ranges or, when they are few, as
 //! bytes.
 
-use super::Attempt;
 use super::plan::{Plan, Target};
+use super::{Attempt, followers};
 use crate::broker::Broker;
 use crate::partitions::partition::ReadOutcome;
 use crate::request::answer::FileRange;
 use crate::request::caller::Caller;
+use crate::tiers;
 use base::{ErrorCode, LeaderEpoch, NodeId, Refusal, Uuid};
 use disks::SegmentFile;
 use net::Outgoing;
@@ -15,7 +16,7 @@ use protocol::messages::fetch_response::{
     PartitionData,
 };
 use protocol::wire::Records;
-use replication::{FetchKind, Fetched, SessionTopic};
+use replication::{Fetched, SessionTopic};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -25,19 +26,20 @@ const COPY_MAX: usize = 8 * 1024;
 /// The first version that tells a client which broker leads now.
 const LEADER_SINCE: i16 = 16;
 
-pub(super) fn encode(broker: &Broker, caller: &Caller, plan: &Plan, attempt: Attempt) -> Result<Outgoing, String> {
+pub(super) fn encode(broker: &Arc<Broker>, caller: &Caller, plan: &Plan, attempt: Attempt) -> Result<Outgoing, String> {
     let mut answers: Vec<_> = plan.targets.iter().zip(attempt.outcomes).collect();
     let told = {
         let fetched: Vec<_> = answers.iter().map(|(target, outcome)| (target.key.clone(), fetched(outcome))).collect();
         broker.sessions.lock().answer(plan.kind, &fetched)
     };
-    let mut response = FetchResponse {
-        session_id: match plan.kind {
-            FetchKind::Sessionless => 0,
-            FetchKind::Full(id) | FetchKind::Incremental(id) => id,
-        },
-        ..FetchResponse::default()
-    };
+    if plan.is_replica {
+        let quiet = answers.iter().filter_map(|(target, outcome)| {
+            let read = outcome.as_ref().ok()?;
+            (read.high_watermark == target.offset && !fetched(outcome).must_tell).then_some((*target, read.log_start))
+        });
+        followers::rest(broker, plan, &quiet.collect::<Vec<_>>());
+    }
+    let mut response = FetchResponse { session_id: plan.kind.session().unwrap_or(0), ..FetchResponse::default() };
     let (mut files, mut leaders) = (Vec::new(), BTreeSet::new());
     let mut bytes = 0;
     for ((target, outcome), is_told) in answers.drain(..).zip(told) {
@@ -127,15 +129,14 @@ fn partition_data(
     files: &mut Vec<FileRange>,
 ) -> Result<PartitionData<'static>, String> {
     let records = match read.slice {
-        None if read.fetched.is_some() => {
-            // Copied, so that the answer counts with all that are not read: a piece of the cache would stay with it.
-            let records = read.fetched.unwrap_or_default();
-            let mut bytes = vec![0; records.len()];
-            let len = records.read_at(0, &mut bytes);
-            bytes.truncate(len);
-            Records::Bytes(Cow::Owned(bytes))
-        }
-        None => Records::Bytes(Cow::Borrowed(&[])),
+        None => match read.fetched {
+            Some(records) => {
+                let len = records.len();
+                files.push(tiers::to_send(records, 0, len));
+                Records::Spliced(len)
+            }
+            None => Records::Bytes(Cow::Borrowed(&[])),
+        },
         Some(slice) if slice.len <= COPY_MAX => {
             let mut bytes = vec![0; slice.len];
             let got = slice

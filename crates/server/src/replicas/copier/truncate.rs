@@ -1,0 +1,150 @@
+//! Finds the offset at which a follower goes on when the leader cannot answer at the end of its log: the logs have
+//! diverged, or the leader has deleted those records, or has moved them to tiered storage.
+//!
+//! An error without a refusal means that the leader did not answer. The copier tries again after a pause.
+
+use super::{Copier, PATIENCE};
+use crate::broker::broker_config;
+use crate::node::checkpoint_recovery_points;
+use crate::partitions::partition::Partition;
+use crate::replicas::{Key, address_of};
+use crate::tiers::StateAfter;
+use base::{ErrorCode, LeaderEpoch, Offset, Refusal};
+use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
+use protocol::messages::offset_for_leader_epoch_request::{
+    OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
+};
+use std::borrow::Cow;
+
+const LIST_OFFSETS_VERSION: i16 = 11;
+const EPOCHS_VERSION: i16 = 4;
+const EARLIEST: i64 = -2;
+const LATEST: i64 = -1;
+/// The first offset on the leader's disk, and the first that tiered storage lacks (KIP-1023).
+const EARLIEST_LOCAL: i64 = -4;
+const EARLIEST_PENDING_UPLOAD: i64 = -6;
+
+impl Copier {
+    /// Cuts the log where it diverges from the leader's; `shared` is the newest epoch of both, and its end there.
+    pub(super) fn cut(
+        &self,
+        partition: &Partition,
+        epoch: LeaderEpoch,
+        shared: (LeaderEpoch, Offset),
+    ) -> Result<(), Option<Refusal>> {
+        let to = partition.prepare_cut(epoch, shared)?;
+        self.checkpoint(partition)?;
+        Ok(partition.cut(epoch, to)?)
+    }
+
+    /// The leader has nothing where this log ends: it has deleted that, or never had it.
+    pub(super) async fn find_place(&self, partition: &Partition, epoch: LeaderEpoch) -> Result<(), Option<Refusal>> {
+        let (start, end) = (self.list(partition, EARLIEST).await?, self.list(partition, LATEST).await?);
+        let Some(copied) = partition.copied() else { return Ok(()) };
+        if copied.log_end > end {
+            return self.cut(partition, epoch, (copied.last_epoch, end));
+        }
+        if copied.log_end < start {
+            partition.prepare_cut(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
+            self.checkpoint(partition)?;
+            partition.begin_at(epoch, start)?;
+        }
+        Ok(())
+    }
+
+    /// Begins after what tiered storage holds: where the leader's disk begins, or where the store ends
+    /// (`follower.fetch.last.tiered.offset.enable`). The state at that place comes from the store, out of a copy that
+    /// holds the leader's records: the leader has the epoch of its last record up to there, too.
+    pub(super) async fn begin_after_tiers(
+        &self,
+        key: Key,
+        partition: &Partition,
+        epoch: LeaderEpoch,
+    ) -> Result<(), Option<Refusal>> {
+        let tiers = self.broker.tiers.as_ref().ok_or_else(|| {
+            let why = "the leader has moved its records to tiered storage, which is off on this node";
+            Refusal::new(ErrorCode::KafkaStorageError, why)
+        })?;
+        let is_late = {
+            let image = self.broker.quorum.borrowed_image();
+            let value = broker_config(&self.broker.config, &image, "follower.fetch.last.tiered.offset.enable");
+            value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
+        };
+        let place = if is_late { EARLIEST_PENDING_UPLOAD } else { EARLIEST_LOCAL };
+        let (log_start, place) = (self.list(partition, EARLIEST).await?, self.list(partition, place).await?);
+        let before = Offset(place.0 - 1);
+        for (copied, of_last) in tiers.holding(key, before) {
+            if self.epoch_end(partition, of_last).await? < place {
+                continue;
+            }
+            let end = copied.segment.end();
+            let StateAfter { epochs, producers } = tiers.fetch_state(copied).await?;
+            partition.prepare_cut(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
+            self.checkpoint(partition)?;
+            partition.begin_tiered(epoch, (end, log_start), &epochs, &producers)?;
+            tracing::info!(partition = %partition.tp, %log_start, from = %end, "the replica begins after tiered storage");
+            return Ok(());
+        }
+        // This node may not have read yet which copies there are.
+        Err(None)
+    }
+
+    /// Writes the recovery points down, which has to precede a cut.
+    fn checkpoint(&self, partition: &Partition) -> Result<(), Refusal> {
+        checkpoint_recovery_points(&self.broker, partition.dir()).map_err(|error| {
+            Refusal::new(ErrorCode::KafkaStorageError, format!("a checkpoint could not be written: {error}"))
+        })
+    }
+
+    /// Where an epoch ended in the leader's log; -1 when the leader does not have it.
+    async fn epoch_end(&self, partition: &Partition, epoch: LeaderEpoch) -> Result<Offset, Option<Refusal>> {
+        let address = address_of(&self.broker, self.leader).ok_or(None)?;
+        let asked = OffsetForLeaderPartition {
+            partition: partition.tp.partition.0,
+            current_leader_epoch: -1,
+            leader_epoch: epoch.0,
+            ..OffsetForLeaderPartition::default()
+        };
+        let topic = OffsetForLeaderTopic {
+            topic: Cow::Owned(partition.tp.topic.to_string()),
+            partitions: vec![asked],
+            ..OffsetForLeaderTopic::default()
+        };
+        let request = OffsetForLeaderEpochRequest {
+            replica_id: self.broker.node_id.0,
+            topics: vec![topic],
+            ..OffsetForLeaderEpochRequest::default()
+        };
+        let peers = &self.broker.replicas.peers;
+        let end = peers.exchange(&address, &request, EPOCHS_VERSION, PATIENCE, |response| {
+            let one = response.topics.first()?.partitions.first()?;
+            let is_same = one.error_code == ErrorCode::None.code() && one.leader_epoch == epoch.0;
+            Some(Offset(if is_same { one.end_offset } else { -1 }))
+        });
+        end.await.ok().flatten().ok_or(None)
+    }
+
+    /// The first or the last offset of the leader's log.
+    async fn list(&self, partition: &Partition, timestamp: i64) -> Result<Offset, Option<Refusal>> {
+        let address = address_of(&self.broker, self.leader).ok_or(None)?;
+        let asked = ListOffsetsPartition {
+            partition_index: partition.tp.partition.0,
+            current_leader_epoch: -1,
+            timestamp,
+            ..ListOffsetsPartition::default()
+        };
+        let topic = ListOffsetsTopic {
+            name: Cow::Owned(partition.tp.topic.to_string()),
+            partitions: vec![asked],
+            ..ListOffsetsTopic::default()
+        };
+        let request =
+            ListOffsetsRequest { replica_id: self.broker.node_id.0, topics: vec![topic], ..Default::default() };
+        let peers = &self.broker.replicas.peers;
+        let offset = peers.exchange(&address, &request, LIST_OFFSETS_VERSION, PATIENCE, |response| {
+            let one = response.topics.first()?.partitions.first()?;
+            (one.error_code == ErrorCode::None.code() && one.offset >= 0).then_some(Offset(one.offset))
+        });
+        offset.await.ok().flatten().ok_or(None)
+    }
+}
