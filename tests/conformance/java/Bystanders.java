@@ -7,9 +7,11 @@ import java.util.List;
 import java.util.Map;
 import java.util.Optional;
 import java.util.Properties;
+import java.util.Set;
 import java.util.TreeMap;
 import java.util.concurrent.atomic.AtomicLong;
 import java.util.concurrent.locks.LockSupport;
+import java.util.stream.IntStream;
 import org.apache.kafka.clients.admin.Admin;
 import org.apache.kafka.clients.admin.AlterConfigOp;
 import org.apache.kafka.clients.admin.ConfigEntry;
@@ -30,17 +32,24 @@ import org.apache.kafka.common.errors.RetriableException;
 import org.apache.kafka.common.errors.TimeoutException;
 import org.apache.kafka.common.serialization.ByteArrayDeserializer;
 import org.apache.kafka.common.serialization.ByteArraySerializer;
+import org.apache.kafka.common.serialization.Serdes;
+import org.apache.kafka.streams.KafkaStreams;
+import org.apache.kafka.streams.StreamsBuilder;
+import org.apache.kafka.streams.errors.StreamsUncaughtExceptionHandler.StreamThreadExceptionResponse;
+import org.apache.kafka.streams.kstream.Consumed;
+import org.apache.kafka.streams.kstream.Produced;
 
 /**
  * Clients of every kind that work on while brokers and controllers are replaced beneath them, and the judge of what they saw.
  *
  * One idempotent producer numbers its records. Groups of the classic and of the consumer protocol and a share group read them; a mover copies
- * them in transactions, some of which it aborts. Whatever is lost, comes twice, or begins anew is a fault, and so is an error that a client
- * doesn't get over by itself.
+ * them in transactions, some of which it aborts; so does a Kafka Streams application in a streams group, exactly once. A record that is lost or
+ * comes twice is a fault. So is a group that begins anew, and an error that a client doesn't get over by itself.
  */
 final class Bystanders {
     private static final String FROM = "rides";
     private static final String TO = "copies";
+    private static final String STREAMED = "streamed";
     private static final Duration POLL = Duration.ofMillis(50);
     /** The mover aborts each such transaction, and does its work again. */
     private static final int ABORTED = 7;
@@ -63,7 +72,7 @@ final class Bystanders {
         this.partitions = partitions;
     }
 
-    /** ADDRESS PARTITIONS PER_SECOND: both topics are there already. */
+    /** ADDRESS PARTITIONS PER_SECOND STATE_DIR: the three topics are there already. */
     static void start(String[] words) throws Exception {
         Bystanders all = new Bystanders(words[0], Integer.parseInt(words[1]));
         try (Admin admin = Admin.create(Map.of("bootstrap.servers", all.address))) {
@@ -81,6 +90,9 @@ final class Bystanders {
         all.begin("sharing", () -> all.share(sharing));
         Reader moving = all.reader("moving");
         all.begin("moving", () -> all.move(moving));
+        all.begin("streaming", () -> all.stream(words[3]));
+        Reader streaming = all.reader("streaming");
+        all.begin("streamed", () -> all.follow(streaming));
         running = all;
     }
 
@@ -377,21 +389,62 @@ final class Bystanders {
         }
     }
 
-    /** Both topics hold each record once, and in order. */
-    private void compare(long seconds) {
-        for (String topic : List.of(FROM, TO)) {
-            Map<Integer, Integer> next = new TreeMap<>();
-            List<TopicPartition> all = new ArrayList<>();
-            for (int partition = 0; partition < partitions; partition++) {
-                all.add(new TopicPartition(topic, partition));
-                next.put(partition, partition);
+    /** Copies each record to the partition that it came from. */
+    private void stream(String stateDir) {
+        Properties config = client("streaming");
+        config.put("application.id", "streaming");
+        config.put("group.protocol", "streams");
+        config.put("processing.guarantee", "exactly_once_v2");
+        config.put("state.dir", stateDir);
+        config.put("poll.ms", "50");
+        config.put("fetch.max.wait.ms", "100");
+        StreamsBuilder builder = new StreamsBuilder();
+        builder.stream(FROM, Consumed.with(Serdes.ByteArray(), Serdes.String()))
+            .to(STREAMED, Produced.with(Serdes.ByteArray(), Serdes.String(), (topic, key, value, count) -> Optional.of(Set.of(Integer.parseInt(value) % count))));
+        try (KafkaStreams application = new KafkaStreams(builder.build(), config)) {
+            application.setUncaughtExceptionHandler(problem -> {
+                problem.printStackTrace();
+                fault("streaming ended: " + problem);
+                return StreamThreadExceptionResponse.SHUTDOWN_CLIENT;
+            });
+            application.start();
+            while (works) {
+                LockSupport.parkNanos(POLL.toNanos());
             }
-            Properties config = consumer("judge", "judge");
-            config.put("isolation.level", "read_committed");
-            config.put("enable.auto.commit", "false");
-            try (KafkaConsumer<byte[], byte[]> consumer = new KafkaConsumer<>(config)) {
-                consumer.assign(all);
-                consumer.seekToBeginning(all);
+        }
+    }
+
+    /** Reads what the Streams application has committed. If its group began anew, records would come twice. */
+    private void follow(Reader group) {
+        try (KafkaConsumer<byte[], byte[]> consumer = judge(STREAMED)) {
+            while (works) {
+                for (ConsumerRecord<byte[], byte[]> record : consumer.poll(POLL)) {
+                    group.saw(record);
+                    group.confirmed(record);
+                    group.pause.over();
+                }
+            }
+        }
+    }
+
+    /** A reader of a topic's committed records, from the first on and outside any group. */
+    private KafkaConsumer<byte[], byte[]> judge(String topic) {
+        Properties config = consumer("judge", "judge");
+        config.remove("group.id");
+        config.put("isolation.level", "read_committed");
+        config.put("auto.offset.reset", "earliest");
+        KafkaConsumer<byte[], byte[]> consumer = new KafkaConsumer<>(config);
+        consumer.assign(IntStream.range(0, partitions).mapToObj(partition -> new TopicPartition(topic, partition)).toList());
+        return consumer;
+    }
+
+    /** All topics hold each record once, and in order. */
+    private void compare(long seconds) {
+        for (String topic : List.of(FROM, TO, STREAMED)) {
+            Map<Integer, Integer> next = new TreeMap<>();
+            IntStream.range(0, partitions).forEach(partition -> next.put(partition, partition));
+            try (KafkaConsumer<byte[], byte[]> consumer = judge(topic)) {
+                Set<TopicPartition> all = consumer.assignment();
                 Map<TopicPartition, Long> ends = consumer.endOffsets(all);
                 until(seconds, () -> {
                     for (ConsumerRecord<byte[], byte[]> record : consumer.poll(POLL)) {

@@ -3,13 +3,13 @@
 //!
 //! Each node keeps its id, its ports and its log dir, and all of them are controllers, too. `thalweg takeover` says
 //! which one is next. A broker of Kafka's costs ten seconds of CPU to start, so by default one of three nodes is given
-//! to Kafka and taken over again. `THALWEG_TAKEOVER_KILLS` begins with Kafka's alone, and then goes on with so many
-//! nodes that are killed and started again as the other kind.
+//! to Kafka and taken over again. With `THALWEG_TAKEOVER_KILLS` all nodes begin as Kafka's. They are restarted once, to
+//! compare the pauses, then taken over and given back, and then so many are killed and started again as the other kind.
 
 use super::commands::{Cli, program};
 use conformance::fault::{Fault, ensure};
 use conformance::node::{Kind, Node, Plan};
-use conformance::process::{CLIENT_DEADLINE, Running};
+use conformance::process::{CLIENT_DEADLINE, Running, until};
 use conformance::rig::Scene;
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -88,15 +88,34 @@ impl<'s, 'r> Cluster<'s, 'r> {
             let back = format!("node {id} runs ");
             leading.await_line(CLIENT_DEADLINE, |line| line.starts_with(&back).then_some(()))?;
             done.insert(id);
-            self.clients_go_on("20")?;
-            let pauses = self.scene.java(|java| java.peer(&["bystanders-pauses"]))?;
-            self.scene.figure(&format!("node {id} goes on as {kind:?}; longest pauses in ms: {}", pauses.trim()));
+            self.tell_pauses(&format!("node {id} goes on as {kind:?}"))?;
         }
         if self.plans.iter().all(|plan| plan.kind == kind) {
             leading.await_end(CLIENT_DEADLINE)?;
             ensure(leading.said().contains("all 3 nodes run "), || format!("it ended with {}", leading.said()))?;
         }
         leading.kill()
+    }
+
+    /// Restarts each node as the kind that it is, and waits for its replicas before the next one.
+    fn restart_all(&mut self, cli: &Cli) -> Result<(), Fault> {
+        for id in 1..=self.plans.len() {
+            let kind = self.plans[id - 1].kind;
+            self.take(id)?.stop()?;
+            self.go_on(id, kind)?;
+            let is_whole = || Ok(cli.text(&["cluster", "health"]).ok());
+            until(CLIENT_DEADLINE, || format!("node {id} does not catch up"), is_whole)?;
+            self.tell_pauses(&format!("node {id} is restarted as {kind:?}"))?;
+        }
+        Ok(())
+    }
+
+    /// Prints the longest pause of each client since the last call.
+    fn tell_pauses(&self, event: &str) -> Result<(), Fault> {
+        self.clients_go_on("20")?;
+        let pauses = self.scene.java(|java| java.peer(&["bystanders-pauses"]))?;
+        self.scene.figure(&format!("{event}; longest pauses in ms: {}", pauses.trim()));
+        Ok(())
     }
 
     /// So many records more are written, and every group has read them.
@@ -112,13 +131,15 @@ pub(super) fn and_return_under_load(scene: &Scene<'_>) -> Result<(), Fault> {
     let program = program(scene)?;
     let mut cluster = Cluster::start(scene, &first)?;
     let cli = Cli { program, address: cluster.address() };
-    for topic in ["rides", "copies"] {
+    for topic in ["rides", "copies", "streamed"] {
         let words = ["create", &cli.address, topic, PARTITIONS, "3", "min.insync.replicas=2"];
         scene.java(|java| java.peer(&words))?;
     }
-    scene.java(|java| java.peer(&["bystanders-start", &cli.address, PARTITIONS, RECORDS]))?;
-    cluster.clients_go_on("20")?;
+    let state = scene.path("streams-state").display().to_string();
+    scene.java(|java| java.peer(&["bystanders-start", &cli.address, PARTITIONS, RECORDS, &state]))?;
+    cluster.tell_pauses("the clients have begun")?;
     if kills.is_some() {
+        cluster.restart_all(&cli)?;
         cluster.follow(&cli, &[], Kind::Thalweg, first.len())?;
         cluster.follow(&cli, &["--back"], Kind::Kafka, first.len())?;
     } else {
