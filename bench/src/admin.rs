@@ -20,7 +20,7 @@ const NOT_YET: [i16; 4] = [3, 5, 6, 9];
 /// Creates a topic and waits until each partition has taken a batch of one record.
 pub fn create(address: &str, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), Fault> {
     create_empty(address, topic, partitions, configs)?;
-    probe(&mut Connection::open(address)?, topic, partitions).during(format!("waiting for {topic}"))
+    probe(address, topic, &(0..partitions).collect::<Vec<_>>(), 1).during(format!("waiting for {topic}"))
 }
 
 /// Creates a topic. A broker may still be making its partitions when this returns.
@@ -59,17 +59,18 @@ fn expect_one(reply: &[u8], with_message: bool) -> Result<(), Fault> {
 
 /// Produces one record to each partition, again where the broker is not ready. A refused batch is not written, so each
 /// partition then holds exactly one.
-fn probe(connection: &mut Connection, topic: &str, partitions: i32) -> Result<(), Fault> {
+pub fn probe(address: &str, topic: &str, partitions: &[i32], acks: i16) -> Result<(), Fault> {
+    let mut connection = Connection::open(address)?;
     let one = batch::records(1, 1);
     let until = now() + READY_DEADLINE;
-    let mut left: Vec<i32> = (0..partitions).collect();
+    let mut left = partitions.to_vec();
     while !left.is_empty() {
         if now() > until {
-            return fail(format!("{} of {partitions} partitions take no batch", left.len()));
+            return fail(format!("{} of {} partitions take no batch", left.len(), partitions.len()));
         }
         let mut again = Vec::new();
         for some in left.chunks(usize::try_from(PROBED_AT_ONCE).unwrap_or(1)) {
-            let mut request = requests::produce(topic, 1, some.iter().copied(), &one);
+            let mut request = requests::produce(topic, acks, some.iter().copied(), &one);
             for (partition, error) in produced(connection.ask(&mut request)?)? {
                 match error {
                     0 => {}

@@ -116,6 +116,21 @@ pub const OFF_JAVA_WRITES: Figure = lower("Java writes, off", "%");
 /// The records that are kept, with the segment that is still written.
 pub const KEPT: Figure = lower("kept", "MB");
 
+/// The longest time in which a partition confirms nothing, of those that a struck node led.
+pub const GAP_LED: Figure = lower("gap where it led", "ms");
+/// The same, of the partitions that other nodes led.
+pub const GAP_OTHERS: Figure = lower("gap where others led", "ms");
+/// Records whose failure reached the application.
+pub const ERRORS: Figure = lower("errors", "records");
+/// The slowest answer to a reader beside something large.
+pub const SLOWEST_FETCH: Figure = lower("slowest fetch", "us");
+/// Bytes that a follower copies until it is in sync again.
+pub const CATCH_UP: Figure = higher("catching up", "MB/s");
+/// From a node's death until all its partitions have other leaders.
+pub const RELED: Figure = lower("led again", "ms");
+/// User and system time of nodes without clients.
+pub const IDLE: Figure = lower("idle", "% of a core");
+
 /// One round of one contestant.
 #[derive(Default)]
 pub struct Measure(pub Vec<(Figure, f64)>);
@@ -158,6 +173,12 @@ impl Series {
     pub fn best(&self) -> f64 {
         let (low, high) = self.range();
         if self.better == Better::Higher { high } else { low }
+    }
+
+    /// The worst round.
+    pub fn worst(&self) -> f64 {
+        let (low, high) = self.range();
+        if self.better == Better::Higher { low } else { high }
     }
 
     /// The lowest and the highest round.

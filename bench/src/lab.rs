@@ -4,14 +4,17 @@
 //! gets load alone: the others idle meanwhile.
 
 use crate::ceiling::{Ceiling, Shell};
+use crate::cluster::{Cluster, NODES};
 use crate::load::counts::Until;
 use crate::load::produce::{self, Plan};
 use crate::options::Options;
+use crate::rounds::Named;
 use crate::tls;
 use crate::usage;
 use crate::wire::batch;
 use crate::{admin, ceiling, load};
 use conformance::fault::{During, Fault};
+use conformance::network::Network;
 use conformance::node::{Kind, Node};
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, run, until};
@@ -70,6 +73,12 @@ enum Process {
     Ceiling(Ceiling),
 }
 
+impl Named for Contestant {
+    fn name(&self) -> &'static str {
+        self.name
+    }
+}
+
 impl Contestant {
     /// Of the broker, not of the load.
     pub fn pid(&self) -> u32 {
@@ -89,15 +98,9 @@ impl Contestant {
         self.data.join(format!("{topic}-{partition}"))
     }
 
-    /// Waits until the data folder has as many folders that begin with a topic's name as it should; those that are
-    /// renamed for removal count.
+    /// [`await_folders`] in its log dir.
     pub fn await_folders(&self, topic: &str, is_enough: impl Fn(usize) -> bool) -> Result<(), Fault> {
-        let count = || {
-            let entries = std::fs::read_dir(&self.data).during("listing the data folder")?;
-            let names = entries.filter_map(|entry| Some(entry.ok()?.file_name().to_string_lossy().into_owned()));
-            Ok(is_enough(names.filter(|name| name.starts_with(topic)).count()).then_some(()))
-        };
-        until(CLIENT_DEADLINE, || format!("the folders of {topic} are not as they should be"), count)
+        await_folders(&self.data, topic, is_enough)
     }
 
     /// Ends it; a node cleanly.
@@ -146,6 +149,17 @@ impl Contestant {
     }
 }
 
+/// Waits until a log dir has as many folders that begin with a topic's name as it should; those that are renamed for
+/// removal count.
+pub fn await_folders(log_dir: &Path, topic: &str, is_enough: impl Fn(usize) -> bool) -> Result<(), Fault> {
+    let count = || {
+        let entries = std::fs::read_dir(log_dir).during(log_dir.display())?;
+        let names = entries.filter_map(|entry| Some(entry.ok()?.file_name().to_string_lossy().into_owned()));
+        Ok(is_enough(names.filter(|name| name.starts_with(topic)).count()).then_some(()))
+    };
+    until(CLIENT_DEADLINE, || format!("the folders of {topic} are not as they should be"), count)
+}
+
 /// State that all workloads share.
 pub struct Lab<'a> {
     /// Where files go.
@@ -153,12 +167,13 @@ pub struct Lab<'a> {
     /// The command line's options.
     pub options: &'a Options,
     nodes: RefCell<BTreeMap<&'static str, Rc<Contestant>>>,
+    clusters: RefCell<BTreeMap<&'static str, Rc<Cluster>>>,
 }
 
 impl<'a> Lab<'a> {
     /// Nothing runs yet.
     pub fn new(scene: &'a Scene<'a>, options: &'a Options) -> Lab<'a> {
-        Lab { scene, options, nodes: RefCell::default() }
+        Lab { scene, options, nodes: RefCell::default(), clusters: RefCell::default() }
     }
 
     /// Ceiling, ours and, when asked for, Kafka.
@@ -170,24 +185,45 @@ impl<'a> Lab<'a> {
 
     /// As [`Lab::contestants`], where no bare kernel work can be named.
     pub fn nodes(&self, ours: Ours) -> Result<Vec<Rc<Contestant>>, Fault> {
-        let mut found = Vec::new();
-        if matches!(ours, Ours::Tls) {
-            found.push(self.secured(THALWEG, "thalweg tls")?);
-            if self.options.kafka {
-                found.push(self.secured(KAFKA, "kafka tls")?);
+        let node = |name| match (ours, name) {
+            (Ours::Tls, KAFKA) => self.secured(name, "kafka tls"),
+            (Ours::Tls, _) => self.secured(name, "thalweg tls"),
+            _ => self.shared(name),
+        };
+        self.names(ours).into_iter().map(node).collect()
+    }
+
+    /// Clusters of ours and, when asked for, of Kafka.
+    pub fn clusters(&self, ours: Ours) -> Result<Vec<Rc<Cluster>>, Fault> {
+        let cluster = |name| {
+            if let Some(found) = self.clusters.borrow().get(name) {
+                return Ok(Rc::clone(found));
             }
-            return Ok(found);
-        }
-        if matches!(ours, Ours::Default | Ours::Both) {
-            found.push(self.shared(THALWEG)?);
-        }
-        if matches!(ours, Ours::PageCache | Ours::Both) {
-            found.push(self.shared(THALWEG_PAGECACHE)?);
-        }
-        if self.options.kafka {
-            found.push(self.shared(KAFKA)?);
-        }
-        Ok(found)
+            let started = self.cluster(name, None)?;
+            self.clusters.borrow_mut().insert(name, Rc::clone(&started));
+            Ok(started)
+        };
+        self.names(ours).into_iter().map(cluster).collect()
+    }
+
+    /// Clusters for one case, whose nodes have network namespaces of their own. All other clusters end.
+    pub fn clusters_on_machines(&self) -> Result<Vec<Rc<Cluster>>, Fault> {
+        self.clusters.borrow_mut().clear();
+        self.names(Ours::Default).into_iter().map(|name| self.cluster(name, Some(Network::new(NODES.len())?))).collect()
+    }
+
+    fn cluster(&self, name: &'static str, network: Option<Network>) -> Result<Rc<Cluster>, Fault> {
+        let plans = NODES.iter().map(|_| self.plan(name)).collect::<Result<_, _>>()?;
+        Cluster::start(self.scene, name, plans, network).map(Rc::new).during(format!("starting three of {name}"))
+    }
+
+    fn names(&self, ours: Ours) -> Vec<&'static str> {
+        let ours = match ours {
+            Ours::Default | Ours::Tls => &[THALWEG][..],
+            Ours::PageCache => &[THALWEG_PAGECACHE],
+            Ours::Both => &[THALWEG, THALWEG_PAGECACHE],
+        };
+        ours.iter().copied().chain(self.options.kafka.then_some(KAFKA)).collect()
     }
 
     /// The bare kernel work, in a process of its own.
@@ -281,6 +317,7 @@ impl<'a> Lab<'a> {
     /// After a failure: kills every node, for one that misbehaved must not be measured again.
     pub fn forget(&self) {
         self.nodes.borrow_mut().clear();
+        self.clusters.borrow_mut().clear();
     }
 
     /// Stops every node that still runs.

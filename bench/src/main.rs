@@ -56,7 +56,6 @@ fn run(task: Task) -> Result<(), Fault> {
         Task::Page(folder) => Report::read(&folder)?.write_page(&folder),
         Task::Gate(record) => gate::run(record),
         Task::Run(options) => measure(&options),
-        Task::Cluster(options, strike) => cluster::run(&options, strike),
     }
 }
 

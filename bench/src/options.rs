@@ -9,14 +9,16 @@ const ROUNDS: usize = 5;
 /// Length of a round by default; with it everything fits into a quarter of an hour on two cores.
 const SECONDS: f64 = 0.8;
 
+/// The names of all cases with three nodes begin so.
+const CLUSTER: &str = "cluster";
+
 /// How it is called.
-pub const USAGE: &str = "usage: cargo xtask bench [--against kafka] [--rounds N] [--seconds S] [--out DIR] [WORKLOAD..]
-       cargo xtask bench --cluster [--fault kill|cut|restart] [--against kafka] [--rounds N] [--out DIR]
+pub const USAGE: &str =
+    "usage: cargo xtask bench [--against kafka] [--rounds N] [--seconds S] [--out DIR] [--cluster] [WORKLOAD..]
        cargo xtask bench --list | --gate [--record] | --page DIR
 
-  WORKLOAD          workloads, or how names of cases begin (--list shows both); none: all
-  --cluster         strike one of three nodes in each round, and time how long partitions confirm nothing
-  --fault F         it is killed, cut off from the network, or stopped and started again [kill]
+  WORKLOAD          workloads, or how names of cases begin (--list shows both); none: all of one node
+  --cluster         all cases of three nodes; the same as the workload `cluster`
   --against kafka   Apache Kafka takes its turns too
   --rounds N        rounds beside the warm-up [5]
   --seconds S       length of a round [0.8]
@@ -28,8 +30,6 @@ pub const USAGE: &str = "usage: cargo xtask bench [--against kafka] [--rounds N]
 pub enum Task {
     /// Measure.
     Run(Options),
-    /// Strike nodes of a cluster.
-    Cluster(Options, Strike),
     /// Print the names.
     List,
     /// Make a page of results.
@@ -38,17 +38,6 @@ pub enum Task {
     Gate(bool),
     /// Be the ceiling.
     Ceiling(Vec<String>),
-}
-
-/// The fate of a node of a cluster.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Strike {
-    /// SIGKILL.
-    Kill,
-    /// Its machine can neither send nor receive.
-    Cut,
-    /// SIGTERM.
-    Restart,
 }
 
 /// How to measure.
@@ -62,7 +51,7 @@ pub struct Options {
     pub time: Duration,
     /// Where results go.
     pub out: PathBuf,
-    /// Words that select workloads and cases; with none, all run.
+    /// Words that select workloads and cases; with none, all cases of one node run.
     pub words: Vec<String>,
     /// As it was typed.
     pub command: String,
@@ -71,7 +60,10 @@ pub struct Options {
 impl Options {
     /// Whether a case is asked for.
     pub fn selects(&self, workload: &str, case: &str) -> bool {
-        self.words.is_empty() || self.words.iter().any(|word| word == workload || case.starts_with(word.as_str()))
+        if self.words.is_empty() {
+            return !case.starts_with(CLUSTER);
+        }
+        self.words.iter().any(|word| word == workload || case.starts_with(word.as_str()))
     }
 
     /// The most bytes that a round writes: what it writes stays in memory and is deleted before the kernel writes it
@@ -98,20 +90,11 @@ pub fn parse(words: Vec<String>) -> Result<Task, Fault> {
         words: Vec::new(),
         command: format!("cargo xtask bench {}", words.join(" ")).trim_end().to_owned(),
     };
-    let (mut is_cluster, mut strike) = (false, Strike::Kill);
     let mut rest = words.into_iter();
     while let Some(word) = rest.next() {
         let mut value = |what: &str| rest.next().ok_or_else(|| Fault::Failed(format!("{word} wants {what}\n{USAGE}")));
         match word.as_str() {
-            "--cluster" => is_cluster = true,
-            "--fault" => {
-                strike = match value("kill, cut or restart")?.as_str() {
-                    "kill" => Strike::Kill,
-                    "cut" => Strike::Cut,
-                    "restart" => Strike::Restart,
-                    other => return fail(format!("`{other}` is no fault\n{USAGE}")),
-                }
-            }
+            "--cluster" => options.words.push(CLUSTER.to_owned()),
             "--against" => match value("kafka")?.as_str() {
                 "kafka" => options.kafka = true,
                 other => return fail(format!("`{other}` cannot be had as a contestant\n{USAGE}")),
@@ -123,9 +106,6 @@ pub fn parse(words: Vec<String>) -> Result<Task, Fault> {
             other if other.starts_with('-') => return fail(format!("`{other}` is no option\n{USAGE}")),
             _ => options.words.push(word),
         }
-    }
-    if is_cluster {
-        return Ok(Task::Cluster(options, strike));
     }
     Ok(Task::Run(options))
 }
@@ -164,7 +144,9 @@ mod tests {
         assert!(options.selects("rpc", "rpc-100") && options.selects("durable", "durable-depth-1"));
         assert!(!options.selects("durable", "durable-16-connections"));
         assert!(!options.selects("groups", "groups"));
-        assert!(run("").expect("well-formed").selects("groups", "groups"));
+        let (single, cluster) = (run("").expect("well-formed"), run("--cluster").expect("well-formed"));
+        assert!(single.selects("groups", "groups") && !single.selects("cluster-ingest", "cluster-ingest-64k"));
+        assert!(!cluster.selects("groups", "groups") && cluster.selects("cluster-ingest", "cluster-ingest-64k"));
     }
 
     #[test]

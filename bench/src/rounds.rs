@@ -1,7 +1,6 @@
 //! A case: one load on each contestant in turn, A/B/C A/B/C, so that the machine's moods hit all of them.
 
 use crate::figures::{Contest, Measure, Row};
-use crate::lab::Contestant;
 use crate::options::Options;
 use conformance::fault::{During, Fault};
 use conformance::process::now;
@@ -12,6 +11,12 @@ use std::time::Duration;
 const PATIENCE: f64 = 3.0;
 /// And so long for what is around each of its rounds.
 const AROUND: Duration = Duration::from_secs(1);
+
+/// A node or a cluster that takes turns with others.
+pub trait Named {
+    /// One of the contestants' names in [`crate::lab`].
+    fn name(&self) -> &'static str;
+}
 
 /// The description of a case.
 pub struct Case {
@@ -36,16 +41,16 @@ pub struct Round {
 
 /// Runs a warm-up and the rounds. A contestant that needs several times the asked time gets fewer rounds, but one at
 /// least.
-pub fn interleave(
+pub fn interleave<C: Named>(
     options: &Options,
     case: Case,
-    contestants: &[Rc<Contestant>],
-    mut round: impl FnMut(&Contestant, Round) -> Result<Measure, Fault>,
+    contestants: &[Rc<C>],
+    mut round: impl FnMut(&C, Round) -> Result<Measure, Fault>,
 ) -> Result<Row, Fault> {
     // One that is much slower than asked for must not take the time of the others' next workloads.
     let patience = (options.time.mul_f64(PATIENCE) + AROUND) * (options.rounds as u32 + 1);
     let mut spent = vec![Duration::ZERO; contestants.len()];
-    let mut contests: Vec<Contest> = contestants.iter().map(|one| Contest::new(one.name)).collect();
+    let mut contests: Vec<Contest> = contestants.iter().map(|one| Contest::new(one.name())).collect();
     for number in 0..=options.rounds {
         let at = Round { number, checked: number == 1 };
         for ((one, contest), spent) in contestants.iter().zip(&mut contests).zip(&mut spent) {
@@ -53,9 +58,34 @@ pub fn interleave(
                 continue;
             }
             let started = now();
-            let measure = round(one, at).during(format!("{}, round {number} of {}", case.name, one.name))?;
+            let measure = round(one, at).during(format!("{}, round {number} of {}", case.name, one.name()))?;
             *spent += now() - started;
             if number > 0 {
+                contest.add(measure);
+            }
+        }
+    }
+    Ok(case.row(contests))
+}
+
+/// Runs rounds that last as long as they take, without a warm-up. Each contestant gets its own number of them, spread
+/// evenly between those of the others; `round` is told how many the contestant has had.
+pub fn take_turns<C: Named>(
+    case: Case,
+    contestants: &[Rc<C>],
+    rounds: impl Fn(&C) -> usize,
+    mut round: impl FnMut(&C, usize) -> Result<Measure, Fault>,
+) -> Result<Row, Fault> {
+    let mut contests: Vec<Contest> = contestants.iter().map(|one| Contest::new(one.name())).collect();
+    let turns = contestants.iter().map(|one| rounds(one)).max().unwrap_or(0);
+    for turn in 0..turns {
+        for (one, contest) in contestants.iter().zip(&mut contests) {
+            for number in turn * rounds(one) / turns..(turn + 1) * rounds(one) / turns {
+                let about = format!("{}, round {} of {}", case.name, number + 1, one.name());
+                let measure = round(one, number).during(&about)?;
+                let figures =
+                    measure.0.iter().map(|(figure, value)| format!("{} {value:.0} {}", figure.name, figure.unit));
+                println!("    {about}: {}", figures.collect::<Vec<_>>().join(", "));
                 contest.add(measure);
             }
         }

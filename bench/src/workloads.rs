@@ -4,12 +4,14 @@ mod acls;
 mod bystander;
 mod clients;
 mod crowd;
+mod failover;
 mod fetch;
 mod groups;
 mod ingest;
 mod latency;
 mod offsets;
 mod quotas;
+mod replication;
 mod shares;
 mod storm;
 mod tiers;
@@ -66,6 +68,8 @@ pub fn all() -> Vec<Entry> {
     all.extend(acls::entries());
     all.extend(quotas::entries());
     all.extend(crowd::entries());
+    all.extend(failover::entries());
+    all.extend(replication::entries());
     all
 }
 

@@ -2,10 +2,11 @@
 
 use super::counts::Counts;
 use crate::connection::Connection;
-use crate::wire::Reader;
+use crate::wire::{Reader, batch, requests};
 use conformance::fault::{Fault, ensure};
 use conformance::process::now;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
 /// A request that a bystander sends again and again.
 pub struct Ask {
@@ -15,6 +16,13 @@ pub struct Ask {
     pub request: Vec<u8>,
     /// Where its answer has the error code.
     pub error_at: usize,
+}
+
+/// A client that writes one record after the other with acks=all.
+pub fn one_record(topic: &str) -> Ask {
+    // Correlation id, topics, name, partitions, index.
+    let error_at = 4 + 4 + 2 + topic.len() + 4 + 4;
+    Ask { name: "Produce", request: requests::produce(topic, -1, 0..1, &batch::records(1, 200)), error_at }
 }
 
 /// Does `work` while every bystander asks, and says what it gave, how long it took and what each answer took.
@@ -35,6 +43,13 @@ pub fn beside<T>(
         let counts = counts.collect::<Result<Vec<_>, _>>()?;
         Ok((done?, counts))
     })
+}
+
+/// Lets time pass, as the work beside which bystanders show their usual times.
+#[expect(clippy::disallowed_methods, reason = "the bystanders are measured meanwhile, in real time")]
+pub fn pause(time: Duration) -> Result<(), Fault> {
+    std::thread::sleep(time);
+    Ok(())
 }
 
 fn go_on(address: &str, ask: &Ask, over: &AtomicBool) -> Result<Counts, Fault> {

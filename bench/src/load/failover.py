@@ -1,22 +1,20 @@
 """A librdkafka producer that times for how long a partition confirms nothing.
 
-  failover.py BOOTSTRAP TOPIC PARTITIONS
+  failover.py BOOTSTRAP TOPIC PARTITIONS [NAME=VALUE..]
 
-Makes the topic with three replicas, two of which must have a record, and sends one record after the other to each partition. Commands come a
-line each, and each is answered with one JSON object:
+Sends one record after the other to each partition of a topic. Commands come a line each, and each is answered with one JSON object:
 
-  begin    forgets the gaps so far; says who leads
-  settle   waits until each partition has confirmed a record that was sent since; says its longest gap, in milliseconds
-  whole    waits until all replicas are in sync
-  check    sends no more, reads everything back and says what was confirmed, lost and doubled
+  begin    begins to send; answers when every partition confirms records
+  settle   waits until each partition has confirmed a record that was sent since, and stops sending; says each partition's longest gap
+           in milliseconds, and how many records failed
+  check    reads everything back and says how many confirmed records were lost or doubled
 """
 import json
 import select
 import sys
 import time
 
-from confluent_kafka import Consumer, KafkaException, Producer, TopicPartition
-from confluent_kafka.admin import AdminClient, NewTopic
+from confluent_kafka import Consumer, Producer, TopicPartition
 
 PATIENCE = 120
 EVERY = 0.002
@@ -25,19 +23,17 @@ QUEUED_MAX = 10_000
 
 
 class Load:
-    def __init__(self, bootstrap, topic, partitions):
+    def __init__(self, bootstrap, topic, partitions, configs):
         self.bootstrap, self.topic, self.partitions = bootstrap, topic, range(partitions)
-        self.admin = AdminClient({"bootstrap.servers": bootstrap})
-        new = NewTopic(topic, num_partitions=partitions, replication_factor=3, config={"min.insync.replicas": "2"})
-        self.admin.create_topics([new])[topic].result(PATIENCE)
         self.producer = Producer({"bootstrap.servers": bootstrap, "enable.idempotence": True, "linger.ms": 0,
                                   "retry.backoff.ms": 20, "retry.backoff.max.ms": 100,
-                                  "reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 100, "log_level": 0})
+                                  "reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 100, "log_level": 0, **configs})
         self.confirmed = {partition: [] for partition in self.partitions}
         self.last = dict.fromkeys(self.partitions, time.monotonic())
         self.longest = dict.fromkeys(self.partitions, 0.0)
         self.sent = dict.fromkeys(self.partitions, 0)
         self.number = self.errors = 0
+        self.is_sending = False
 
     def report(self, error, message):
         if error:
@@ -57,38 +53,30 @@ class Load:
         self.number += 1
         self.producer.poll(EVERY)
 
-    def until(self, done):
-        end = time.monotonic() + PATIENCE
-        while not done():
+    def send_until_confirmed(self):
+        """Returns when each partition has confirmed a record that is sent from now on."""
+        since, end = self.number, time.monotonic() + PATIENCE
+        while not all(confirmed and confirmed[-1] >= since for confirmed in self.confirmed.values()):
             if time.monotonic() > end:
                 sys.exit(f"not within {PATIENCE} s")
             self.send()
 
-    def described(self):
-        try:
-            return self.admin.list_topics(self.topic, timeout=5).topics[self.topic].partitions.values()
-        except KafkaException:
-            return []
-
     def begin(self):
+        # The first time finds the leaders again, so the second one ends with all partitions at the same moment.
+        self.send_until_confirmed()
+        self.send_until_confirmed()
         self.longest = dict.fromkeys(self.partitions, 0.0)
-        return {"leaders": [partition.leader for partition in sorted(self.described(), key=lambda one: one.id)]}
-
-    def settle(self):
-        since = self.number
-        self.until(lambda: all(sent and sent[-1] >= since for sent in self.confirmed.values()))
-        return {"gaps_ms": [self.longest[partition] * 1000 for partition in self.partitions]}
-
-    def whole(self):
-        def is_whole():
-            described = self.described()
-            return bool(described) and all(len(partition.isrs) == 3 for partition in described)
-        self.until(is_whole)
+        self.errors, self.is_sending = 0, True
         return {}
 
-    def check(self):
+    def settle(self):
+        self.send_until_confirmed()
         self.producer.flush(PATIENCE)
-        consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": "check", "enable.auto.commit": False})
+        self.is_sending = False
+        return {"gaps_ms": [self.longest[partition] * 1000 for partition in self.partitions], "errors": self.errors}
+
+    def check(self):
+        consumer = Consumer({"bootstrap.servers": self.bootstrap, "group.id": "check", "enable.auto.commit": False, "log_level": 0})
         lost = doubled = 0
         for partition, sent in self.confirmed.items():
             end = consumer.get_watermark_offsets(TopicPartition(self.topic, partition), timeout=30)[1]
@@ -99,15 +87,14 @@ class Load:
             lost += len(set(sent) - set(got))
             doubled += len(got) - len(set(got))
         consumer.close()
-        confirmed = sum(map(len, self.confirmed.values()))
-        return {"confirmed": confirmed, "lost": lost, "doubled": doubled, "errors": self.errors}
+        return {"lost": lost, "doubled": doubled}
 
 
 def main():
-    bootstrap, topic, partitions = sys.argv[1:]
-    load = Load(bootstrap, topic, int(partitions))
+    bootstrap, topic, partitions, *configs = sys.argv[1:]
+    load = Load(bootstrap, topic, int(partitions), dict(config.split("=") for config in configs))
     while True:
-        if select.select([sys.stdin], [], [], 0)[0]:
+        if not load.is_sending or select.select([sys.stdin], [], [], 0)[0]:
             command = sys.stdin.readline().strip()
             if not command:
                 return

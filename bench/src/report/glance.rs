@@ -3,14 +3,15 @@
 use super::Report;
 use super::text::short;
 use crate::figures::{
-    CLEANING, CLEANING_CPU, COMMITS, CONNECTION, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, DECISION, DECISION_OF_MANY,
-    Figure, HANDSHAKES, LOADED, MAKING, MEMORY, OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES, P50, P99_BESIDE, RATE, RECORDS,
-    REPLICA_OF_ONE, REPLICA_OF_TWENTY, REQUESTS, Row, SLOWEST_PRODUCE, START, START_CPU,
+    CATCH_UP, CLEANING, CLEANING_CPU, COMMITS, CONNECTION, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, DECISION,
+    DECISION_OF_MANY, Figure, GAP_LED, GAP_OTHERS, HANDSHAKES, IDLE, LOADED, MAKING, MEMORY, OFF_RDKAFKA_READS,
+    OFF_RDKAFKA_WRITES, P50, P99_BESIDE, RATE, RECORDS, REPLICA_OF_ONE, REPLICA_OF_TWENTY, REQUESTS, Row,
+    SLOWEST_PRODUCE, START, START_CPU,
 };
 use crate::lab::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 use std::fmt::Write;
 
-/// The figure that a workload is about, and its cost.
+/// The figure that a workload is about, and a second one: mostly its cost.
 const HEADLINES: &[(&str, Figure, Figure)] = &[
     ("ingest-64k", RATE, CPU_BYTES),
     ("ingest-1k", REQUESTS, CPU_REQUEST),
@@ -36,6 +37,11 @@ const HEADLINES: &[(&str, Figure, Figure)] = &[
     ("compaction", CLEANING, CLEANING_CPU),
     ("partitions", REQUESTS, CPU_REQUEST),
     ("start", START, START_CPU),
+    ("cluster-failover", GAP_LED, GAP_OTHERS),
+    ("cluster-controller", MAKING, SLOWEST_PRODUCE),
+    ("cluster-ingest", RATE, CPU_BYTES),
+    ("cluster-catch-up", CATCH_UP, P99_BESIDE),
+    ("cluster-partitions", MAKING, IDLE),
 ];
 
 /// The section with its table.
@@ -43,7 +49,8 @@ pub fn section(run: &Report, out: &mut String) {
     out.push_str(
         "## At a glance\n\nThalweg's best round of each case, and how many times the ceiling's and Kafka's best round it is: of rates more is better, of times \
          and of CPU less is.\n\n\
-         | case | figure | Thalweg | : ceiling | : Kafka | CPU : ceiling | CPU : Kafka | took |\n|---|---|---|---|---|---|---|---|\n",
+         | case | figure | Thalweg | : ceiling | : Kafka | second figure | : ceiling | : Kafka | took |\n\
+         |---|---|---|---|---|---|---|---|---|\n",
     );
     for row in &run.rows {
         let Some((_, figure, cost)) = HEADLINES.iter().find(|(workload, ..)| *workload == row.workload) else {
@@ -55,9 +62,8 @@ pub fn section(run: &Report, out: &mut String) {
         let best = row.best(ours, figure.name).map_or_else(|| "-".to_owned(), short);
         let _ =
             write!(out, "| [{0}](#{1}) | {2}, {3} | {best} |", row.case, anchor(&row.case), figure.name, figure.unit);
-        for (figure, other) in [(figure, CEILING), (figure, KAFKA), (cost, CEILING), (cost, KAFKA)] {
-            let _ = write!(out, " {} |", ratio(row, ours, figure, other));
-        }
+        let ratios = |figure| [CEILING, KAFKA].map(|other| ratio(row, ours, figure, other)).join(" | ");
+        let _ = write!(out, " {} | {} | {} |", ratios(figure), cost.name, ratios(cost));
         // Runs of earlier versions do not tell.
         let took = if row.seconds > 0.0 { format!("{:.0} s", row.seconds) } else { "-".to_owned() };
         let _ = writeln!(out, " {took} |");
@@ -96,7 +102,7 @@ mod tests {
         let row = Row { seconds: 12.3, ..Row::of_one_round("ingest-64k", "ingest-64k", round) };
         let mut page = String::new();
         section(&Report::of_rows(vec![row]), &mut page);
-        let line = "| [ingest-64k](#ingest-64k) | rate, MB/s | 400 | 0.800 | 4.00 | 2.00 | 0.250 | 12 s |";
+        let line = "| [ingest-64k](#ingest-64k) | rate, MB/s | 400 | 0.800 | 4.00 | CPU per GB | 2.00 | 0.250 | 12 s |";
         assert!(page.contains(line), "{page}");
     }
 }

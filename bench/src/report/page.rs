@@ -3,7 +3,7 @@
 
 use super::glance;
 use super::plot::Plot;
-use super::targets::{Bound, TARGETS, Target};
+use super::targets::{self, Bound, Target};
 use super::text::{figures, short, spread};
 use super::{RESULTS, Report};
 use crate::figures::Row;
@@ -58,7 +58,7 @@ fn conditions(run: &Report, out: &mut String) {
 
 fn targets(run: &Report, out: &mut String) {
     out.push_str("## What we hold ourselves to\n\n| | wanted | found | |\n|---|---|---|---|\n");
-    for target in TARGETS {
+    for target in targets::all().filter(|target| run.row(target.case).is_some()) {
         let (wanted, found, verdict) = judged(run, target);
         let _ = writeln!(out, "| {} | {wanted} | {found} | {verdict} |", target.says);
     }
@@ -110,13 +110,13 @@ fn case(run: &Report, row: &Row, out: &mut String) {
         out.push('\n');
     }
     out.push('\n');
-    for target in TARGETS.iter().filter(|target| target.case == row.case) {
+    for target in targets::all().filter(|target| target.case == row.case) {
         // The load is told above.
         let (_, says) = target.says.split_once(": ").unwrap_or(("", target.says));
         let (wanted, found, verdict) = judged(run, target);
         let _ = writeln!(out, "- {says}: {wanted} wanted, {found} found, {verdict}");
     }
-    if TARGETS.iter().any(|target| target.case == row.case) {
+    if targets::all().any(|target| target.case == row.case) {
         out.push('\n');
     }
 }

@@ -3,11 +3,13 @@
 //! A row that the run has no figures for is not judged, and said so.
 // tidy: table, because each row is one thing that we hold ourselves to
 
+mod cluster;
+
 use super::Report;
 use crate::figures::{
     CLEANING_CPU, COMMIT, CONNECTION, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, DECISION, DECISION_OF_MANY, FDATASYNC,
     Figure, GROUP_COMMIT, LOADED, MEMORY, OFF_JAVA_READS, OFF_JAVA_WRITES, OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES, P50,
-    P99, P99_BESIDE, RATE, RECORDS, REQUESTS, START,
+    P99, P99_BESIDE, RATE, RECORDS, REPLICA_OF_FIVE, REPLICA_OF_ONE, REPLICA_OF_TWENTY, REQUESTS, START,
 };
 use crate::lab::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 
@@ -49,7 +51,11 @@ const fn target(case: &'static str, says: &'static str, bound: Bound, value: fn(
 use Bound::{AtLeast, AtMost};
 
 /// All of them.
-pub const TARGETS: &[Target] = &[
+pub fn all() -> impl Iterator<Item = &'static Target> {
+    OF_ONE_NODE.iter().chain(cluster::TARGETS)
+}
+
+const OF_ONE_NODE: &[Target] = &[
     target("ingest-64k", "64 KiB batches, acks=1: MB/s, of the ceiling's", AtLeast(0.6), |run| {
         ratio(run, "ingest-64k", RATE, CEILING)
     }),
@@ -201,6 +207,22 @@ pub const TARGETS: &[Target] = &[
     target("shares-released", "a released record reaches another member: p99 in us", AtMost(20_000.0), |run| {
         run.best("shares-released", THALWEG, P99.name)
     }),
+    target("tiers-read", "records from tiered storage: MB/s, of what the store gives", AtLeast(0.7), |run| {
+        ratio(run, "tiers-read", RATE, CEILING)
+    }),
+    target("tiers-read", "the same: the node's MiB", AtMost(64.0), |run| run.best("tiers-read", THALWEG, MEMORY.name)),
+    target("tiers-read", "the same: p99 of a hot consumer beside it, of its p99 without", AtMost(1.3), |run| {
+        Some(run.best("tiers-read", THALWEG, P99_BESIDE.name)? / run.best("tiers-read", THALWEG, P99.name)?)
+    }),
+    target(
+        "tiers-replica",
+        "a new replica of a tiered topic: ms until it serves, the worst",
+        AtMost(10_000.0),
+        |run| {
+            let of = [REPLICA_OF_ONE, REPLICA_OF_FIVE, REPLICA_OF_TWENTY];
+            of.iter().try_fold(0.0, |worst, figure| Some(run.best("tiers-replica", THALWEG, figure.name)?.max(worst)))
+        },
+    ),
     target("offsets", "a million committed offsets: ms from the start until they are loaded", AtMost(1000.0), |run| {
         run.best("offsets", THALWEG, LOADED.name)
     }),
@@ -239,7 +261,7 @@ fn above(run: &Report, case: &str, figure: Figure) -> Option<f64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Bound, TARGETS, above, target};
+    use super::{Bound, above, target};
     use crate::figures::{CPU_BYTES, Measure, Row};
     use crate::report::Report;
     use crate::workloads::{self, Entry};
@@ -266,17 +288,15 @@ mod tests {
     #[test]
     fn every_case_that_a_target_names_exists() {
         // A run that has every case with every figure: then no target may be left unjudged.
-        use crate::figures::{
-            CLEANING_CPU, COMMIT, CONNECTION, CPU_RECORDS, CPU_REQUEST, DECISION, DECISION_OF_MANY, FDATASYNC,
-            GROUP_COMMIT, LOADED, MEMORY, OFF_JAVA_READS, OFF_JAVA_WRITES, OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES, P50,
-            P99, P99_BESIDE, RATE, RECORDS, REQUESTS, START,
-        };
+        use crate::figures::*;
         let transfers =
             [CPU_BYTES, CPU_RECORDS, CPU_REQUEST, FDATASYNC, MEMORY, P50, P99, RATE, RECORDS, REQUESTS, START];
         let all = [
             &transfers[..],
             &[CLEANING_CPU, COMMIT, GROUP_COMMIT, CONNECTION, DECISION, DECISION_OF_MANY, LOADED, P99_BESIDE],
             &[OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES, OFF_JAVA_READS, OFF_JAVA_WRITES],
+            &[REPLICA_OF_ONE, REPLICA_OF_FIVE, REPLICA_OF_TWENTY],
+            &[GAP_LED, GAP_OTHERS, ERRORS, MAKING, CATCH_UP, RELED, IDLE],
         ]
         .concat();
         let measure = || all.iter().fold(Measure::default(), |measure, figure| measure.with(*figure, 1.0));
@@ -285,7 +305,7 @@ mod tests {
             Row::of_one_round(entry.workload, &entry.case, round)
         };
         let run = Report::of_rows(workloads::all().into_iter().map(row).collect());
-        for target in TARGETS {
+        for target in super::all() {
             assert!((target.value)(&run).is_some() && run.row(target.case).is_some(), "{}", target.says);
         }
     }

@@ -5,14 +5,13 @@ use crate::admin;
 use crate::connection::Connection;
 use crate::figures::{Figure, MAKING, Measure, P99, REMOVING, Row, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_PRODUCE};
 use crate::lab::{Contestant, Lab, Ours};
-use crate::load::bystander::{Ask, beside};
+use crate::load::bystander::{Ask, beside, one_record, pause};
 use crate::load::counts::Counts;
 use crate::load::members::await_coordinator;
 use crate::rounds::{Case, interleave};
-use crate::wire::{batch, requests};
+use crate::wire::requests;
 use conformance::fault::Fault;
 use conformance::process::now;
-use std::time::Duration;
 
 const PARTITIONS: i32 = 10_000;
 const TOPIC: &str = "bystander";
@@ -28,11 +27,9 @@ pub(super) fn entries() -> Vec<Entry> {
 fn asks() -> Vec<Ask> {
     // Correlation id, topics, name, partitions, index.
     let in_topic = 4 + 4 + 2 + TOPIC.len() + 4 + 4;
-    let one = batch::records(1, 200);
-    let produce = requests::produce(TOPIC, -1, 0..1, &one);
     let commit = requests::offset_commit(GROUP, -1, "", TOPIC, 1);
     vec![
-        Ask { name: "Produce", request: produce, error_at: in_topic },
+        one_record(TOPIC),
         // It has a throttle time before them.
         Ask { name: "OffsetCommit", request: commit, error_at: 4 + in_topic },
         // Correlation id and tags.
@@ -60,10 +57,7 @@ fn case(lab: &Lab<'_>) -> Result<Row, Fault> {
 
 fn round(lab: &Lab<'_>, on: &Contestant) -> Result<Measure, Fault> {
     let asks = asks();
-    let ((), mut quiet) = beside(&on.address, &asks, || {
-        pause(lab.options.time);
-        Ok(())
-    })?;
+    let ((), mut quiet) = beside(&on.address, &asks, || pause(lab.options.time))?;
     let [usual] = quiet[0].quantiles([0.99]);
     let (making, made) = timed_beside(on, &asks, || {
         admin::create_empty(&on.address, CROWD, PARTITIONS, &[])?;
@@ -91,9 +85,4 @@ fn timed_beside(
     let started = now();
     let ((), counts) = beside(&on.address, asks, work)?;
     Ok(((now() - started).as_secs_f64() * 1e3, counts))
-}
-
-#[expect(clippy::disallowed_methods, reason = "the bystanders are measured meanwhile, in real time")]
-fn pause(time: Duration) {
-    std::thread::sleep(time);
 }

@@ -189,7 +189,7 @@ impl Ingest {
 }
 
 /// The median of appends of 1 KiB, each with its fdatasync, in microseconds.
-fn fdatasync(path: &Path) -> Result<f64, Fault> {
+pub(super) fn fdatasync(path: &Path) -> Result<f64, Fault> {
     use std::os::unix::fs::FileExt;
     let file = std::fs::File::options().create(true).truncate(true).write(true).open(path).during(path.display())?;
     let (block, started, mut counts, mut at) = ([1; 1 << 10], now(), Counts::default(), 0);

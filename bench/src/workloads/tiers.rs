@@ -14,8 +14,8 @@ use crate::lab::{CEILING, Lab, THALWEG};
 use crate::load::bystander::{Ask, beside};
 use crate::load::counts::Until;
 use crate::load::drain::fetched;
-use crate::load::move_replica;
 use crate::load::produce::{Plan, pipeline};
+use crate::load::replicas;
 use crate::rounds::Case;
 use crate::usage;
 use crate::wire::{batch, requests};
@@ -192,14 +192,14 @@ fn replica(lab: &Lab<'_>) -> Result<Row, Fault> {
     let unit = (lab.options.bytes_max() / 20).max(SEGMENT_BYTES / 8);
     let (segment, local) = ((unit / 8).max(1 << 20).to_string(), unit.to_string());
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", &*local), ("segment.bytes", &*segment)];
-    move_replica::create(&address, COLD, &configs)?;
+    replicas::create_on(&address, COLD, &[1], &configs)?;
     let (mut filled, mut contest) = (0, Contest::new(THALWEG));
     for (share, figure) in SHARES.into_iter().zip([REPLICA_OF_ONE, REPLICA_OF_FIVE, REPLICA_OF_TWENTY]) {
         let wanted = unit * (share + 1);
         fill(&address, wanted - filled)?;
         filled = wanted;
         await_copies(&plans[0].data.join(format!("{COLD}-0")), unit + unit / 4 + (2 << 20))?;
-        let took = move_replica::add_and_remove(&address, COLD)?;
+        let took = replicas::add_and_remove(&address, COLD)?;
         println!("    a replica of {share} times the local {unit} bytes serves after {took:?}");
         contest.add(Measure::default().with(figure, took.as_secs_f64() * 1e3));
     }

@@ -5,12 +5,12 @@ use crate::admin;
 use crate::connection::Connection;
 use crate::figures::{CONNECTION, HANDSHAKES, Measure, P99, P99_BESIDE, Row};
 use crate::lab::{Contestant, Lab, Ours};
-use crate::load::bystander::{Ask, beside};
+use crate::load::bystander::{beside, one_record, pause};
 use crate::options::Options;
 use crate::rounds::{Case, interleave};
 use crate::usage;
-use crate::wire::{batch, requests};
-use conformance::fault::{Fault, ensure};
+use crate::wire::requests;
+use conformance::fault::{During, Fault, ensure};
 use conformance::process::now;
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -71,13 +71,8 @@ fn handshakes(lab: &Lab<'_>) -> Result<Row, Fault> {
         promise: ON_DISK,
     };
     interleave(lab.options, case, &contestants, |on, _| {
-        let error_at = 4 + 4 + 2 + TOPIC.len() + 4 + 4;
-        let ask =
-            [Ask { name: "Produce", request: requests::produce(TOPIC, -1, 0..1, &batch::records(1, 200)), error_at }];
-        let ((), mut quiet) = beside(&on.address, &ask, || {
-            pause_until(now() + lab.options.time);
-            Ok(())
-        })?;
+        let ask = [one_record(TOPIC)];
+        let ((), mut quiet) = beside(&on.address, &ask, || pause(lab.options.time))?;
         let (made, mut busy) = beside(&on.address, &ask, || storm(on, lab.options.time))?;
         let ([quiet], [busy]) = (quiet[0].quantiles([0.99]), busy[0].quantiles([0.99]));
         Ok(Measure::default().with(HANDSHAKES, made).with(P99, quiet).with(P99_BESIDE, busy))
@@ -88,9 +83,11 @@ fn handshakes(lab: &Lab<'_>) -> Result<Row, Fault> {
 fn storm(on: &Contestant, time: Duration) -> Result<f64, Fault> {
     let (started, gap) = (now(), Duration::from_secs(1) * CLIENTS / STORM);
     let each = |_| {
+        // Real clients compute their half of a handshake on other machines. Here they give way to everybody else.
+        rustix::process::setpriority_process(None, 19).during("the priority of a client's thread")?;
         let mut made = 0_u32;
         while now() - started < time {
-            pause_until(started + gap * made);
+            pause((started + gap * made).saturating_duration_since(now()))?;
             drop(Connection::open(&on.address)?);
             made += 1;
         }
@@ -103,9 +100,4 @@ fn storm(on: &Contestant, time: Duration) -> Result<f64, Fault> {
     })?;
     ensure(made > 0, || "no handshake was made".to_owned())?;
     Ok(f64::from(made) / (now() - started).as_secs_f64())
-}
-
-#[expect(clippy::disallowed_methods, reason = "a load has a schedule, in real time")]
-fn pause_until(time: std::time::Instant) {
-    std::thread::sleep(time.saturating_duration_since(now()));
 }
