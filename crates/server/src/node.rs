@@ -14,40 +14,35 @@ pub(crate) mod priority;
 mod scrape;
 mod state;
 mod stepped;
+mod threads;
 mod users;
 mod watches;
 
-use crate::api::service::NodeService;
 use crate::authentication::of_users;
 use crate::broker::Broker;
-use crate::coordinators;
-use crate::lag;
-use crate::node::background::{Background, remove_due};
-use crate::node::lifecycle::{HEARTBEAT_VERSION, Lifecycle, Registration};
+use crate::node::lifecycle::HEARTBEAT_VERSION;
 use crate::node::metrics_http::Observed;
-use crate::replicas::Replicas;
 use crate::request::audit::Decision;
 use crate::request::schemas::RecordSchemas;
-use crate::tiers;
 use base::{NodeId, Refusal};
-use build::{Built, build, sync_round};
+use build::{Built, build};
 use config::{NodeConfig, SecurityProtocol};
 use disks::LogDirHandle;
 use disks::RecoveryProgress;
 use flush::flush_logs;
-use net::{ClientSecurity, ConnectionLoop, Shutdown, ShutdownTrigger, TlsServer, UserLogin};
+use net::{ClientSecurity, ShutdownTrigger, TlsServer, UserLogin};
 use observation::Observation;
 use parking_lot::{Condvar, Mutex};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use security::Mechanism;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::rc::Rc;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use storage::{CleanShutdown, LogError, SyncTicket, checkpoint_name};
+use storage::{CleanShutdown, LogError, checkpoint_name};
+use threads::SHORT_TICK;
 use tokio::sync::oneshot;
 
 pub(crate) use flush::checkpoint;
@@ -59,12 +54,6 @@ pub use users::NodeUsers;
 
 /// How long a stopping node lets replies in flight finish.
 const GRACE: Duration = Duration::from_secs(5);
-/// Threads that bring cold ranges into memory. More would only make a disk seek more.
-const COLD_READERS: usize = 2;
-/// How often housekeeping looks whether something is due.
-const TICK: Duration = Duration::from_millis(100);
-/// The same, while the node waits for its controller.
-const SHORT_TICK: Duration = Duration::from_millis(10);
 /// How long a stopping node waits until others have its partitions, and lead the quorum.
 const HAND_OVER_MAX: Duration = Duration::from_secs(10);
 /// The same while there is no controller: the others may be stopping, too.
@@ -293,225 +282,6 @@ impl Node {
         failed(&self.broker)
     }
 
-    fn serve(&mut self, sockets: Vec<net::Listener>) -> Result<(), StartError> {
-        let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let count = if self.broker.config.threads == 0 { cores } else { self.broker.config.threads };
-        let (trigger, shutdown) = ShutdownTrigger::new();
-        self.trigger = Some(trigger);
-        let mut acceptors = Vec::new();
-        let mut loops: Vec<Vec<ConnectionLoop>> = (0..count).map(|_| Vec::new()).collect();
-        for socket in sockets {
-            let (acceptor, shares) = socket.spread(count);
-            acceptors.push(acceptor);
-            loops.iter_mut().zip(shares).for_each(|(all, share)| all.push(share));
-        }
-        let mut acceptors = Some(acceptors);
-        for (at, shares) in loops.into_iter().enumerate() {
-            let broker = Arc::clone(&self.broker);
-            let acceptors = acceptors.take();
-            let shutdown = shutdown.clone();
-            let body = move || run_loop(&broker, shares, acceptors.unwrap_or_default(), &shutdown);
-            let thread = std::thread::Builder::new().name(format!("loop-{at}"));
-            self.loops.push(thread.spawn(body).map_err(StartError::Threads)?);
-        }
-        Ok(())
-    }
-
-    /// One committer a log dir, and one flusher.
-    fn start_committers(&mut self) -> std::io::Result<()> {
-        for at in 0..self.broker.log_dirs.len() {
-            let broker = Arc::clone(&self.broker);
-            let body = move || {
-                let handle = &broker.log_dirs[at];
-                let sync = |tickets: &[SyncTicket]| sync_round(handle, &broker.metrics, broker.clock.as_ref(), tickets);
-                handle.committer.run(&sync, &|error| handle.set_offline(error));
-            };
-            self.committers.push(std::thread::Builder::new().name(format!("committer-{at}")).spawn(body)?);
-            let broker = Arc::clone(&self.broker);
-            let body = move || broker.log_dirs[at].flusher.run(|wanted| flush::carry_out(&broker, at, wanted));
-            self.flushers.push(std::thread::Builder::new().name(format!("flusher-{at}")).spawn(body)?);
-        }
-        Ok(())
-    }
-
-    fn start_publisher(&mut self) -> std::io::Result<()> {
-        let quorum = Arc::clone(&self.broker.quorum);
-        let thread = std::thread::Builder::new().name("metadata".into());
-        self.publisher = Some(thread.spawn(move || quorum.run_publisher())?);
-        Ok(())
-    }
-
-    fn start_quorum(&mut self, is_cluster: bool) -> Result<(), StartError> {
-        if is_cluster {
-            self.broker.quorum.begin()?;
-        }
-        let quorum = Arc::clone(&self.broker.quorum);
-        let thread = std::thread::Builder::new().name("quorum".into());
-        self.cluster.push(thread.spawn(move || quorum.run_turns()).map_err(StartError::Threads)?);
-        Ok(())
-    }
-
-    fn start_replicas(&mut self) -> std::io::Result<()> {
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (end, ended) = oneshot::channel::<()>();
-        let broker = Arc::clone(&self.broker);
-        let body = move || {
-            let tasks = tokio::task::LocalSet::new();
-            tasks.block_on(&runtime, async move {
-                tokio::select! {
-                    () = Replicas::run(broker) => {}
-                    _ = ended => {}
-                }
-            });
-        };
-        self.cluster.push(std::thread::Builder::new().name("replicas".into()).spawn(body)?);
-        self.end_of_replicas = Some(end);
-        Ok(())
-    }
-
-    /// Starts the two threads of tiered storage. One copies segments, the other reads for consumers, so that neither
-    /// waits for the other.
-    fn start_tiers(&mut self) -> Result<(), StartError> {
-        let Some(tiers) = self.broker.tiers.clone() else { return Ok(()) };
-        let (bootstrap, security) = self.for_own_clients()?;
-        let (broker, cluster) = (Arc::clone(&self.broker), tiers::OwnCluster { bootstrap, security, peers: None });
-        let copying = Arc::clone(&tiers);
-        self.start_tier_thread("tier-copies", async move || tiers::run(broker, copying, cluster).await)?;
-        self.start_tier_thread("tier-reads", async move || {
-            tiers.serve_reads();
-            std::future::pending().await
-        })
-    }
-
-    /// Starts the sampler of the lag of groups. It ends by itself once it is told to, for it has to write then.
-    fn start_lag(&mut self) -> std::io::Result<()> {
-        let config = &self.broker.config;
-        if !config.roles.broker || config.value("thalweg.group.lag.history") != Some("true") {
-            return Ok(());
-        }
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-        let (end, ended) = oneshot::channel::<()>();
-        let broker = Arc::clone(&self.broker);
-        let body = move || {
-            priority::give_way();
-            runtime.block_on(lag::run(broker, ended));
-        };
-        self.lag = Some((end, std::thread::Builder::new().name("lag".into()).spawn(body)?));
-        Ok(())
-    }
-
-    /// Runs `work` on a thread of its own until the node stops.
-    fn start_tier_thread(&mut self, name: &str, work: impl AsyncFnOnce() + Send + 'static) -> Result<(), StartError> {
-        // Files are read and written by further threads.
-        let runtime =
-            tokio::runtime::Builder::new_current_thread().enable_all().on_thread_start(priority::give_way).build();
-        let runtime = runtime.map_err(StartError::Threads)?;
-        let (end, ended) = oneshot::channel::<()>();
-        let body = move || {
-            priority::give_way();
-            let tasks = tokio::task::LocalSet::new();
-            tasks.block_on(&runtime, async move {
-                tokio::select! {
-                    () = work() => {}
-                    _ = ended => {}
-                }
-            });
-        };
-        let thread = std::thread::Builder::new().name(name.into()).spawn(body).map_err(StartError::Threads)?;
-        self.tiers.push((end, thread));
-        Ok(())
-    }
-
-    /// Housekeeping has a heartbeat to send, and removing ten thousand folders takes seconds: each has a thread.
-    fn start_housekeeping(&mut self, registration: Registration) -> std::io::Result<()> {
-        let lifecycle = Lifecycle::new(Arc::clone(&self.broker), registration);
-        let mut background = Background::new(Arc::clone(&self.broker), lifecycle);
-        let broker = Arc::clone(&self.broker);
-        self.each_tick("housekeeping", move |_| {
-            background.tick(broker.clock.monotonic(), broker.clock.wall());
-            if broker.stage.load(Ordering::Acquire) == stage::SERVING { TICK } else { SHORT_TICK }
-        })?;
-        let broker = Arc::clone(&self.broker);
-        self.each_tick("deletions", move |goes_on| {
-            remove_due(&broker, goes_on);
-            TICK
-        })?;
-        self.start_mover()?;
-        (0..self.broker.log_dirs.len()).try_for_each(|at| self.start_cleaner(at))
-    }
-
-    /// Moves replicas between log dirs, where there are several.
-    fn start_mover(&mut self) -> std::io::Result<()> {
-        if self.broker.config.log_dirs.len() < 2 {
-            return Ok(());
-        }
-        let broker = Arc::clone(&self.broker);
-        self.each_tick("log-dir-moves", move |_| match broker.partitions.go_on_moving(&broker) {
-            true => Duration::ZERO,
-            false => crate::partitions::REST,
-        })
-    }
-
-    /// A cleaner for each log dir, so that no disk waits for another.
-    fn start_cleaner(&mut self, at: usize) -> std::io::Result<()> {
-        let (broker, stop) = (Arc::clone(&self.broker), Arc::clone(&self.stop));
-        let backoff = Duration::from_millis(u64::try_from(broker.config.number("log.cleaner.backoff.ms")).unwrap_or(0));
-        let mut is_new = true;
-        self.each_tick(&format!("cleaner-{at}"), move |_| {
-            if std::mem::take(&mut is_new) {
-                priority::give_way();
-            }
-            let pause = |time: Duration| {
-                let mut is_stopping = stop.0.lock();
-                if !*is_stopping && !time.is_zero() {
-                    let _timed_out = stop.1.wait_for(&mut is_stopping, time);
-                }
-                !*is_stopping
-            };
-            let thread = cleaner::Thread { pause: &pause, in_spare_time: &priority::in_spare_time };
-            if cleaner::clean_one(&broker, at, thread) { Duration::ZERO } else { backoff }
-        })
-    }
-
-    /// Calls `work` on a thread of its own again and again until the node stops, and tells it whether the node goes on.
-    /// It says how long to wait for the next time.
-    fn each_tick(
-        &mut self,
-        name: &str,
-        mut work: impl FnMut(&dyn Fn() -> bool) -> Duration + Send + 'static,
-    ) -> std::io::Result<()> {
-        let stop = Arc::clone(&self.stop);
-        let body = move || {
-            let (is_stopping, told) = &*stop;
-            let goes_on = || !*is_stopping.lock();
-            while goes_on() {
-                let pause = work(&goes_on);
-                let mut is_stopping = is_stopping.lock();
-                if !*is_stopping {
-                    let _timed_out = told.wait_for(&mut is_stopping, pause);
-                }
-            }
-        };
-        self.housekeeping.push(std::thread::Builder::new().name(name.into()).spawn(body)?);
-        Ok(())
-    }
-
-    fn start_cold_readers(&mut self) -> std::io::Result<()> {
-        for at in 0..COLD_READERS {
-            let broker = Arc::clone(&self.broker);
-            let body = move || broker.cold_reads.run();
-            self.cold_readers.push(std::thread::Builder::new().name(format!("cold-reads-{at}")).spawn(body)?);
-        }
-        Ok(())
-    }
-
-    fn start_coordinators(&mut self) -> std::io::Result<()> {
-        let broker = Arc::clone(&self.broker);
-        let body = move || broker.driver.run(broker.clock.as_ref(), || coordinators::drive(&broker));
-        self.coordinators = Some(std::thread::Builder::new().name("coordinators".into()).spawn(body)?);
-        Ok(())
-    }
-
     /// Stops the node cleanly: replies in flight are sent, the broker is fenced, logs are closed, and the next start
     /// needs no recovery.
     ///
@@ -680,33 +450,4 @@ fn join(thread: JoinHandle<()>) {
     if thread.join().is_err() {
         tracing::error!("a thread of the node broke an invariant");
     }
-}
-
-fn run_loop(broker: &Arc<Broker>, shares: Vec<ConnectionLoop>, acceptors: Vec<net::Acceptor>, shutdown: &Shutdown) {
-    let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-        Ok(runtime) => runtime,
-        Err(error) => {
-            tracing::error!(%error, "an event loop cannot be made");
-            return;
-        }
-    };
-    let tasks = tokio::task::LocalSet::new();
-    let service = Rc::new(NodeService::new(Arc::clone(broker)));
-    let all: Vec<_> =
-        shares.into_iter().map(|share| tasks.spawn_local(share.run(Rc::clone(&service), shutdown.clone()))).collect();
-    for acceptor in acceptors {
-        let shutdown = shutdown.clone();
-        tasks.spawn_local(async move {
-            if let Err(error) = acceptor.run(shutdown).await {
-                tracing::error!(%error, "a listener stopped accepting");
-            }
-        });
-    }
-    tasks.block_on(&runtime, async {
-        for task in all {
-            if let Err(error) = task.await {
-                tracing::error!(%error, "a share of a listener's connections ended");
-            }
-        }
-    });
 }

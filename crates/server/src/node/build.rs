@@ -2,6 +2,7 @@
 
 use super::StartError;
 use super::dirs::Dirs;
+use crate::api::records::fetch::FollowerFetches;
 use crate::api::service::ConnectionMetrics;
 use crate::authentication::{Authentication, token_key};
 use crate::broker::{Broker, GroupProtocols, NodeEndpoint};
@@ -161,7 +162,7 @@ fn assemble(
         quorum,
         controller,
         log_dirs: dirs.handles,
-        follower_fetches: Default::default(),
+        follower_fetches: FollowerFetches::default(),
         sessions: Mutex::new(FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64()))),
         producer_ids: ProducerIds::default(),
         driver: coordinators.driver,
