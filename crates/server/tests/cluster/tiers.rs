@@ -206,16 +206,26 @@ async fn retention_and_the_end_of_tiering_leave_nothing_in_the_store() {
     assert_eq!(offset(&client, EARLIEST).await, offset(&client, EARLIEST_LOCAL).await);
 }
 
-/// Its node dies on the way, and its records have the epochs of two leaders.
 #[tokio::test]
 async fn a_deleted_topic_comes_back_with_what_was_copied() {
+    undelete(1).await;
+}
+
+#[tokio::test]
+async fn a_deleted_topic_comes_back_with_three_replicas() {
+    undelete(3).await;
+}
+
+/// The first leader dies on the way, and the records have the epochs of two leaders.
+async fn undelete(nodes: i32) {
     let store = Scratch::new("tiers-undelete");
     let mut configs = configs(&store);
-    configs.retain(|(name, _)| *name != KEPT);
-    let mut cluster = Cluster::start_with("tiered-undelete", 1, 1, &configs);
+    configs.retain(|(name, _)| *name != KEPT && (nodes == 1 || !name.ends_with("replication.factor")));
+    let mut cluster = Cluster::start_with(&format!("tiered-undelete-{nodes}"), nodes, nodes, &configs);
     cluster.wait_ready().await;
     let first = client(&cluster).await;
-    make_tiered(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
+    let replicas = BTreeMap::from([(0, (1..=nodes).collect::<Vec<i32>>())]);
+    make_tiered(&first, replicas.clone(), &[]).await;
     fill(&first, 0..2_000).await;
     cluster.stop(1).await;
     cluster.run(1);
@@ -228,7 +238,7 @@ async fn a_deleted_topic_comes_back_with_what_was_copied() {
     let old = admin.describe_topic("t").await.expect("it is there").id;
     let there = objects(&store).len();
     admin.delete_topic("t").await.expect("it is deleted");
-    make_tiered(&second, BTreeMap::from([(0, vec![1])]), &[("thalweg.tiers.origin", &format!("{old}@9"))]).await;
+    make_tiered(&second, replicas, &[("thalweg.tiers.origin", &format!("{old}@9"))]).await;
     cluster.kill(1).await;
     cluster.run(1);
     cluster.wait_ready().await;
@@ -236,6 +246,7 @@ async fn a_deleted_topic_comes_back_with_what_was_copied() {
     until("the records are back", async || offset(&third, LATEST_TIERED).await == i64::from(copied) - 1).await;
     fill(&third, copied..7_000).await;
     assert!(consume(&third, "t", 7_000).await == (0..7_000).collect::<Vec<u32>>());
+    cluster.wait_in_sync("t", nodes.unsigned_abs() as usize).await;
     assert!(objects(&store).len() >= there, "no object was needed twice, and none has gone");
     let admin = Admin::new(third.clone());
     let at_once = BTreeMap::from([(KEPT.to_owned(), Some("0".to_owned()))]);

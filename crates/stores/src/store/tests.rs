@@ -1,3 +1,5 @@
+mod s3;
+
 use super::{Fault, Source, Store};
 use crate::{Copied, EncryptionSettings, KeyFiles, Reader, StoreSettings};
 use base::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};

@@ -1,0 +1,177 @@
+//! A store over s3s-fs, an S3 server that runs in the test's process and checks signatures and checksums. Before it
+//! stands a gate that counts requests and lets some of them fail.
+
+use super::{open, run, segment};
+use crate::settings::{Backend, Secret};
+use crate::{Fault, StoreSettings};
+use base::Offset;
+use hyper::body::Incoming;
+use hyper::server::conn::http1;
+use hyper::service::service_fn;
+use hyper::{Method, Request, Response, StatusCode};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
+use s3s::auth::SimpleAuth;
+use s3s::service::{S3Service, S3ServiceBuilder};
+use s3s::{Body, HttpError};
+use std::sync::Arc;
+use testing::Scratch;
+use tokio::net::TcpListener;
+
+const BUCKET: &str = "tiers";
+const SECRET: &str = "the secret of the test";
+/// S3 takes no smaller part of an upload, but for the last.
+const PART_BYTES: u64 = 5 << 20;
+
+/// The gate's decision on a request.
+enum Fate {
+    Passes,
+    /// Refused with this status before the server sees it.
+    Refused(StatusCode),
+    /// The server carries it out, and the client is told of an error.
+    AnswerLost,
+}
+
+/// Decides by a request's number, from 1 on, and by its query.
+type Rule = fn(usize, &str) -> Fate;
+
+struct Gate {
+    server: S3Service,
+    rule: Rule,
+    /// Method and address of every request so far.
+    seen: Mutex<Vec<(Method, String)>>,
+}
+
+impl Gate {
+    /// Serves an empty bucket. Returns the settings of a store that signs with `secret`.
+    async fn open(folder: &Scratch, rule: Rule, secret: &str) -> (Arc<Gate>, StoreSettings) {
+        std::fs::create_dir(folder.join(BUCKET)).unwrap();
+        let mut server = S3ServiceBuilder::new(s3s_fs::FileSystem::new(&**folder).unwrap());
+        server.set_auth(SimpleAuth::from_single("id", SECRET));
+        let gate = Arc::new(Gate { server: server.build(), rule, seen: Mutex::default() });
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let backend = Backend::S3 {
+            bucket: BUCKET.to_owned(),
+            region: Some("us-east-1".to_owned()),
+            endpoint: Some(format!("http://{}", listener.local_addr().unwrap())),
+            path_style: true,
+            key: Some(("id".to_owned(), Secret(secret.to_owned()))),
+            token: None,
+        };
+        tokio::spawn(Arc::clone(&gate).serve(listener));
+        (gate, StoreSettings { backend, part_bytes: PART_BYTES, ..StoreSettings::folder("") })
+    }
+
+    async fn serve(self: Arc<Self>, listener: TcpListener) {
+        while let Ok((stream, _)) = listener.accept().await {
+            stream.set_nodelay(true).unwrap();
+            let gate = Arc::clone(&self);
+            let answer = service_fn(move |request| Arc::clone(&gate).answer(request));
+            tokio::spawn(http1::Builder::new().serve_connection(TokioIo::new(stream), answer));
+        }
+    }
+
+    async fn answer(self: Arc<Self>, request: Request<Incoming>) -> Result<Response<Body>, HttpError> {
+        let fate = {
+            let mut seen = self.seen.lock();
+            seen.push((request.method().clone(), request.uri().to_string()));
+            (self.rule)(seen.len(), request.uri().query().unwrap_or_default())
+        };
+        let request = request.map(Body::from);
+        let status = match fate {
+            Fate::Passes => return self.server.call(request).await,
+            Fate::Refused(status) => {
+                // A connection that ends in the middle of an upload would be another fault.
+                request.into_body().store_all_limited(usize::MAX).await.unwrap();
+                status
+            }
+            Fate::AnswerLost => self.server.call(request).await.map(|_| StatusCode::INTERNAL_SERVER_ERROR)?,
+        };
+        Ok(Response::builder().status(status).body(Body::empty()).unwrap())
+    }
+
+    fn count(&self, method: &Method, part: &str) -> usize {
+        self.seen.lock().iter().filter(|(of, address)| of == method && address.contains(part)).count()
+    }
+}
+
+#[test]
+fn a_segment_goes_to_a_failing_s3_in_parts_and_comes_back() {
+    let rule = |number: usize, query: &str| match number % 4 {
+        1 => Fate::Refused(StatusCode::SERVICE_UNAVAILABLE),
+        // An upload can be completed only once.
+        3 if !query.starts_with("uploadId") => Fate::AnswerLost,
+        _ => Fate::Passes,
+    };
+    run(async {
+        let folder = Scratch::new("s3-failing");
+        let (gate, settings) = Gate::open(&folder, rule, SECRET).await;
+        let (store, reader) = open(StoreSettings { chunk_bytes: 1 << 20, ..settings });
+        let (copied, file, indexes) = segment(0, 30, &vec![7; 100_000]);
+        store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+        assert!(gate.count(&Method::PUT, "partNumber=2") > 0);
+        let records = reader.read(&copied, Offset(0), usize::MAX, true).await.unwrap();
+        let mut read = vec![0; records.len()];
+        assert!(records.read_at(0, &mut read) == file.0.len() && read == file.0);
+        store.delete(&copied.place, &copied.segment).await.unwrap();
+        assert_eq!(store.list().await.unwrap(), []);
+    });
+}
+
+#[test]
+fn r46_half_an_upload_is_given_up_and_is_no_copy() {
+    let rule = |_, query: &str| match query.contains("partNumber=2") {
+        true => Fate::Refused(StatusCode::BAD_REQUEST),
+        false => Fate::Passes,
+    };
+    run(async {
+        let folder = Scratch::new("s3-half");
+        let (gate, settings) = Gate::open(&folder, rule, SECRET).await;
+        let (store, reader) = open(StoreSettings { chunk_bytes: 1 << 20, ..settings });
+        let (copied, file, indexes) = segment(0, 30, &vec![7; 100_000]);
+        let put = store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await;
+        assert!(matches!(put, Err(Fault::Unavailable(_))), "{put:?}");
+        assert_eq!((gate.count(&Method::PUT, "partNumber=1"), gate.count(&Method::DELETE, "uploadId")), (1, 1));
+        assert_eq!(store.list().await.unwrap(), []);
+        assert!(matches!(reader.read(&copied, Offset(0), 1, true).await, Err(Fault::Gone(_))));
+    });
+}
+
+/// The negative control of the others: the server does check signatures.
+#[test]
+fn a_wrong_secret_is_refused_and_not_shown() {
+    run(async {
+        let folder = Scratch::new("s3-secret");
+        let (store, _) = open(Gate::open(&folder, |_, _| Fate::Passes, "another secret").await.1);
+        let (copied, file, indexes) = segment(0, 3, b"v");
+        let put = store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await;
+        let said = put.unwrap_err().to_string();
+        assert!(said.contains("SignatureDoesNotMatch") && !said.contains("another secret"), "{said}");
+    });
+}
+
+/// Reading ahead once evicted the chunks that other partitions were in the middle of, and each request costs money.
+#[test]
+fn partitions_that_are_read_in_turn_fetch_each_chunk_about_once() {
+    const CHUNK_BYTES: usize = 20_000;
+    run(async {
+        let folder = Scratch::new("s3-turns");
+        let (gate, settings) = Gate::open(&folder, |_, _| Fate::Passes, SECRET).await;
+        let (chunk_bytes, cache_bytes) = (CHUNK_BYTES as u64, 12 * CHUNK_BYTES);
+        let (store, reader) =
+            open(StoreSettings { chunk_bytes, cache_bytes, read_ahead_bytes: 2 * chunk_bytes, ..settings });
+        let segments: Vec<_> = (0..8).map(|at| segment(1_000 * at, 80, &[7; 500])).collect();
+        for (copied, file, indexes) in &segments {
+            store.put((&copied.place, &copied.segment), file, indexes, u64::MAX).await.unwrap();
+        }
+        let len = segments[0].1.0.len();
+        for offset in (0..160).step_by(8) {
+            for (copied, ..) in &segments {
+                let from = Offset(copied.segment.first.0 + offset);
+                assert_eq!(reader.read(copied, from, len / 20, true).await.unwrap().len(), len / 20);
+            }
+        }
+        let (chunks, fetched) = (segments.len() * len.div_ceil(CHUNK_BYTES), gate.count(&Method::GET, ".log"));
+        assert!(fetched <= chunks * 3 / 2, "{fetched} requests for {chunks} chunks");
+    });
+}
