@@ -375,7 +375,7 @@ const TEXTS: &[(&str, &str)] = &[
     ("socket.send.buffer.bytes", "The send buffer of a socket in bytes; -1 is the system's."),
     ("ssl.allow.dn.changes", "Whether a new certificate may have another distinguished name."),
     ("ssl.allow.san.changes", "Whether a new certificate may lack alternative names of the old one."),
-    ("ssl.cipher.suites", "The cipher suites that may be used; empty is all."),
+    ("ssl.cipher.suites", "The cipher suites that may be used, the preferred one first; empty is all, AES-128 first."),
     ("ssl.client.auth", "Whether clients show a certificate: `required`, `requested` or `none`."),
     ("ssl.enabled.protocols", "The versions of TLS that may be used."),
     ("ssl.endpoint.identification.algorithm", "How a server's name is checked against its certificate; empty does not check."),
