@@ -178,11 +178,12 @@ impl Search<'_> {
         }
         while !self.consumer.is_idle() {
             let still = |_| Failure::new(503, format!("{} has sent nothing for {} s", self.topic, STILL_MAX.as_secs()));
-            for records in timeout(STILL_MAX, self.consumer.poll()).await.map_err(still)?? {
+            let polled = timeout(STILL_MAX, self.consumer.poll()).await.map_err(still)??;
+            // The next fetch leaves now, so that the broker works meanwhile. Pages of other users are answered too.
+            tokio::task::yield_now().await;
+            for records in polled {
                 self.take(&records).await?;
             }
-            // Pages of other users are answered in between.
-            tokio::task::yield_now().await;
         }
         Ok(())
     }

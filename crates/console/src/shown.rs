@@ -194,15 +194,15 @@ impl Lens<'_> {
 
     /// Hands the record to a filter.
     pub(crate) fn look<T>(&self, partition: i32, record: &RecordView<'_>, judge: impl FnOnce(&Seen<'_>) -> T) -> T {
-        judge(&Seen {
-            partition,
-            offset: record.offset.0,
-            timestamp: record.timestamp.0,
-            size: record.size(),
-            key: self.key(record).map(|part| part.bytes),
-            value: self.value(record).map(|part| part.bytes),
-            headers: &|| self.headers(record),
-        })
+        let is_framed = |part: Option<&[u8]>| part.and_then(wire::unframe).is_some();
+        let may_name_schema = is_framed(record.key) || is_framed(record.value) || record.headers().next().is_some();
+        // Most records are seen as they are, and a search looks at millions in a second.
+        let (key, value) = match may_name_schema || !self.masks.is_empty() {
+            true => (self.key(record).map(|part| part.bytes), self.value(record).map(|part| part.bytes)),
+            false => (record.key.map(Cow::Borrowed), record.value.map(Cow::Borrowed)),
+        };
+        let (offset, timestamp, size) = (record.offset.0, record.timestamp.0, record.size());
+        judge(&Seen { partition, offset, timestamp, size, key, value, headers: &|| self.headers(record) })
     }
 
     /// A record in a list.
