@@ -8,7 +8,7 @@ use crate::store::{Fault, Store};
 use base::{LeaderEpoch, Offset, Timestamp, Uuid};
 use bytes::Bytes;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, Scratch, TimestampType};
-use std::ops::ControlFlow;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use storage::TxnEntry;
 use tiers::layout::{self, BadObject, IndexKind, Manifest};
@@ -172,6 +172,15 @@ impl Reader {
         }
     }
 
+    /// Tells the cache of the chunks that a reader has passed: those of its fetch before this one. The chunks of this
+    /// fetch stay, because the next one may begin with a batch that is cut off here, unless the segment ends.
+    fn spend(&self, copied: &Copied, manifest: &Manifest, read: Range<u64>) {
+        let chunks = &manifest.chunks;
+        let first = chunks.at(read.start.saturating_sub(read.end - read.start)).saturating_sub(1);
+        let end = if read.end == chunks.file_bytes { chunks.count() } else { chunks.at(read.start) };
+        (first..end).for_each(|at| self.pieces.spend(&(copied.segment.id, Piece::Chunk(at))));
+    }
+
     /// Bytes of the segment file, fewer at its end.
     async fn bytes(&self, copied: &Copied, manifest: &Manifest, position: u64, len: usize) -> Result<Records, Fault> {
         let end = manifest.chunks.file_bytes.min(position.saturating_add(len as u64));
@@ -242,10 +251,7 @@ impl Reader {
         }
         let records = self.bytes(copied, &manifest, position, len).await?;
         let last = (position + records.len() as u64).saturating_sub(1);
-        // The next fetch may begin with a batch that is cut off here, so the chunks of this one have to stay.
-        if let Some(passed) = manifest.chunks.at(position).checked_sub(1) {
-            self.pieces.spend(&(copied.segment.id, Piece::Chunk(passed)));
-        }
+        self.spend(copied, &manifest, position..position + records.len() as u64);
         self.read_ahead(copied, &manifest, manifest.chunks.at(last));
         Ok(records)
     }

@@ -164,6 +164,24 @@ fn the_cache_is_bounded_while_much_is_read() {
     });
 }
 
+#[test]
+fn one_reader_of_many_segments_fills_a_third_of_the_cache() {
+    run(async {
+        let scratch = Scratch::new("stores");
+        let (chunk_bytes, cache_bytes, read_ahead_bytes) = (4_000, 72_000, 8_000);
+        let (store, reader) =
+            open(StoreSettings { chunk_bytes, cache_bytes, read_ahead_bytes, ..StoreSettings::folder(&*scratch) });
+        for (first, batches_a_fetch) in (0..1_000).step_by(40).zip([1, 5].into_iter().cycle()) {
+            let (copied, file, indexes) = segment(first, 20, &[7; 500]);
+            store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+            for offset in (first..first + 40).step_by(2 * batches_a_fetch) {
+                reader.read(&copied, Offset(offset), file.0.len() / 20 * batches_a_fetch, true).await.unwrap();
+                assert!(reader.cached_bytes() <= cache_bytes / 3 + 4_000, "{} at {offset}", reader.cached_bytes());
+            }
+        }
+    });
+}
+
 /// Aiven's plug-in has written them for Apache Kafka.
 #[test]
 fn objects_of_the_plug_in_are_read() {
