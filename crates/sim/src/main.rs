@@ -86,7 +86,7 @@ fn main() -> ExitCode {
 #[expect(clippy::disallowed_methods, reason = "the time that a run took is told, nothing depends on it")]
 fn seeds(args: &Args) -> Result<(), String> {
     let began = Instant::now();
-    let mut steps = 0;
+    let (mut steps, mut breaches) = (0, 0);
     let mut seen = sim::Seen::default();
     for seed in args.first..args.first + args.seeds {
         let mut options = match args.nodes {
@@ -100,6 +100,7 @@ fn seeds(args: &Args) -> Result<(), String> {
         steps += outcome.steps;
         seen.add(&outcome.seen);
         if args.all && outcome.breach.is_some() {
+            breaches += 1;
             println!("seed {seed}, step {}: {}", outcome.steps, outcome.breach.unwrap_or_default());
         } else if outcome.breach.is_some() {
             let (options, outcome) = if args.whole { (options, outcome) } else { shrink(&options, outcome) };
@@ -123,7 +124,7 @@ fn seeds(args: &Args) -> Result<(), String> {
     if args.nodes > 1 {
         sim::BRANCHES.iter().for_each(|branch| println!("{:>9} times {branch:?}", seen.reached.count(*branch)));
     }
-    Ok(())
+    if breaches == 0 { Ok(()) } else { Err(format!("{breaches} of {} seeds have failed", args.seeds)) }
 }
 
 fn controls(args: &Args) -> Result<(), String> {

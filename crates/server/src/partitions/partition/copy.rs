@@ -3,7 +3,7 @@
 use super::append::append_refusal;
 use super::{Partition, Queued, offline, wake};
 use base::{ErrorCode, LeaderEpoch, Offset, Refusal, Timestamp};
-use record::Batches;
+use record::{BatchHeader, Batches};
 use std::sync::Arc;
 use storage::{AppendError, DiskError, Log, LogError};
 
@@ -54,12 +54,10 @@ impl Partition {
         log_start: Offset,
         now: Timestamp,
     ) -> Result<bool, Refusal> {
-        let whole: usize = Batches::new(bytes).map_while(Result::ok).map(|batch| batch.bytes().len()).sum();
         let mut state = self.lock();
         state.check_follows(epoch)?;
-        let appended = begin_within(&mut state.log, &bytes[..whole])
-            .map_err(AppendError::Offline)
-            .and_then(|()| state.log.append_with_gaps(now, &bytes[..whole]));
+        let before = state.log.log_end();
+        let appended = append_batches(&mut state.log, now, bytes);
         if let Err(error) = appended {
             drop(state);
             if let AppendError::Offline(error) = &error {
@@ -84,7 +82,7 @@ impl Partition {
         drop(state);
         self.enqueue(enqueue);
         wake(woken);
-        Ok(whole > 0)
+        Ok(end > before)
     }
 
     /// The first half of a cut to where this log parts from the leader's: `shared` is the newest epoch that both may
@@ -160,14 +158,23 @@ impl Partition {
     }
 }
 
-/// The leader's log may start within a batch, by DeleteRecords: then an empty log begins before its start.
-fn begin_within(log: &mut Log, bytes: &[u8]) -> Result<(), DiskError> {
+/// Appends batches of another log with their offsets: of a leader's, or of the log that moves to another log dir. A
+/// last batch that is cut off is left out.
+///
+/// DeleteRecords may have put the other log's start within a batch. An empty log then begins before its start.
+pub(super) fn append_batches(log: &mut Log, now: Timestamp, bytes: &[u8]) -> Result<(), AppendError> {
     let is_empty = log.log_start() >= log.log_end();
     let first = Batches::new(bytes).next().and_then(Result::ok).map(|batch| batch.header);
-    match first.filter(|first| is_empty && first.base_offset < log.log_end() && first.next_offset() > log.log_end()) {
-        Some(first) => log.begin_within(first.base_offset),
-        None => Ok(()),
+    let holds_end = |first: &BatchHeader| first.base_offset < log.log_end() && first.next_offset() > log.log_end();
+    if let Some(first) = first.filter(|first| is_empty && holds_end(first)) {
+        log.begin_within(first.base_offset).map_err(AppendError::Offline)?;
     }
+    log.append_with_gaps(now, &bytes[..whole_len(bytes)])
+}
+
+/// Bytes of the whole batches that `bytes` begin with.
+pub(super) fn whole_len(bytes: &[u8]) -> usize {
+    Batches::new(bytes).map_while(Result::ok).map(|batch| batch.bytes().len()).sum()
 }
 
 impl super::State {

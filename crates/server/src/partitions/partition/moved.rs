@@ -2,6 +2,7 @@
 //! the copy takes the log's place.
 
 use super::append::append_refusal;
+use super::copy::{append_batches, whole_len};
 use super::{Home, Partition, offline};
 use base::{ErrorCode, Offset, Refusal, Timestamp, Uuid};
 use disks::{Committer, LogDirHandle};
@@ -88,7 +89,7 @@ impl Partition {
         let (end, log_end) = (copy.log_end(), state.log.log_end());
         let rest = state.log.read(end, log_end, REST_BYTES_MAX, false);
         let rest = rest.ok().and_then(|slice| state.log.read_slice(&slice).ok()).unwrap_or_default();
-        if let Err(AppendError::Offline(error)) = copy.append_with_gaps(now, &rest[..whole_len(&rest)]) {
+        if let Err(AppendError::Offline(error)) = append_batches(&mut copy, now, &rest) {
             return Err((NotMoved::Failed(error), Box::new(copy)));
         }
         if copy.log_end() != log_end {
@@ -125,11 +126,7 @@ impl Partition {
 /// # Errors
 /// Those of its disk, after which it is useless.
 pub(crate) fn append_piece(copy: &mut Log, now: Timestamp, piece: &Piece) -> Result<(), Refusal> {
-    copy.append_with_gaps(now, &piece.bytes).map_err(append_refusal)
-}
-
-fn whole_len(bytes: &[u8]) -> usize {
-    Batches::new(bytes).map_while(Result::ok).map(|batch| batch.bytes().len()).sum()
+    append_batches(copy, now, &piece.bytes).map_err(append_refusal)
 }
 
 /// The whole batches of what was read from `at` on.

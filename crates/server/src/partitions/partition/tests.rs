@@ -413,7 +413,8 @@ fn a_failed_log_dir_is_told_of_before_the_leader_that_its_partitions_lost() {
     assert_eq!(refused.code, ErrorCode::KafkaStorageError);
 }
 
-/// DeleteRecords may move the leader's log start into a batch, which a new replica then gets whole.
+/// DeleteRecords may move the leader's log start into a batch, which a new replica then gets whole. So does a copy in
+/// another log dir.
 #[test]
 fn r13_a_replica_begins_within_a_batch() {
     let disk = FaultyMemDisk::new(1);
@@ -428,6 +429,7 @@ fn r13_a_replica_begins_within_a_batch() {
     for _ in 0..4 {
         builder.append(&NewRecord { value: Some(&[1]), ..NewRecord::default() });
     }
+    let nothing = partition.read_for_copy(None, 1 << 20).unwrap();
     assert_eq!(partition.append_copied(epoch, &builder.build(), Offset(9), start, Timestamp(0)), Ok(true));
     assert_eq!((partition.log_start_offset(), partition.log_end()), (start, Offset(9)));
     let (signal, mut together) = (Arc::new(Signal::default()), Together::default());
@@ -435,4 +437,11 @@ fn r13_a_replica_begins_within_a_batch() {
     drop(together);
     assert!(round(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(9));
+    // A move to another log dir began while there was nothing to copy. That log dir went offline upon this batch.
+    let other = self::partition(&disk, &committer, 1);
+    let copy = &mut other.lock().log;
+    copy.truncate_fully(nothing.from).unwrap();
+    let piece = partition.read_for_copy(Some(nothing.to), 1 << 20).unwrap();
+    super::append_piece(copy, Timestamp(0), &piece).unwrap();
+    assert_eq!((copy.log_start(), copy.log_end()), (start, Offset(9)));
 }
