@@ -63,6 +63,8 @@ pub(crate) struct Input {
     pub(crate) topic: usize,
     pub(crate) name: Arc<str>,
     waiting: usize,
+    /// The bytes of the keys and values of the records that wait.
+    waiting_bytes: usize,
     /// The offset after the last record that was worked on.
     next: i64,
     /// The offset after the last record that was read.
@@ -74,11 +76,16 @@ pub(crate) struct Input {
 
 impl Input {
     pub(crate) fn new(topic: usize, name: Arc<str>, position: i64) -> Input {
-        Input { topic, name, waiting: 0, next: position, read_to: position, is_at_end: false, is_paused: false }
+        let (next, read_to) = (position, position);
+        Input { topic, name, waiting: 0, waiting_bytes: 0, next, read_to, is_at_end: false, is_paused: false }
     }
 
     pub(crate) fn waiting(&self) -> usize {
         self.waiting
+    }
+
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
     }
 
     /// The offset to go on from after a commit.
@@ -114,8 +121,10 @@ impl ActiveTask {
     pub(crate) fn take(&mut self, topic: usize, records: &PartitionRecords) -> Result<(), Error> {
         let Some(input) = self.inputs.iter_mut().find(|input| input.topic == topic) else { return Ok(()) };
         records.for_each(&mut |record| {
-            self.queue.add(topic, record.timestamp, Waiting::new(record));
+            let waiting = Waiting::new(record);
             input.waiting += 1;
+            input.waiting_bytes += waiting.bytes.len();
+            self.queue.add(topic, record.timestamp, waiting);
             ControlFlow::Continue(())
         })?;
         input.read_to = records.next_offset();
@@ -144,7 +153,7 @@ impl ActiveTask {
         let mut count = 0;
         while count < limit && self.is_ready() {
             let Some((topic, timestamp, record)) = self.queue.take_next() else { break };
-            let offset = record.offset;
+            let (offset, bytes) = (record.offset, record.bytes.len());
             match self.task.process(globals, topic, record.incoming(timestamp), now) {
                 Ok(()) => {}
                 Err(Fault::Record(why)) => {
@@ -155,6 +164,7 @@ impl ActiveTask {
             }
             let input = self.inputs.iter_mut().find(|input| input.topic == topic).expect("its records were queued");
             (input.next, input.waiting) = (offset + 1, input.waiting - 1);
+            input.waiting_bytes -= bytes;
             count += 1;
         }
         self.is_dirty |= count > 0;

@@ -1,22 +1,23 @@
-//! An application: a topology, an id, and the threads that run it.
+//! An application: a topology, an id, and all that has to be there before it runs.
 
 use crate::error::Error;
+use crate::globals::Globals;
 use crate::handle::Handle;
 use crate::layout::Layout;
 use crate::options::{Options, StateOn};
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
+use crate::threads::{on_own_threads, on_this_thread};
 use crate::topics;
-use crate::worker::{Shared, Worker};
+use crate::worker::Shared;
 use client::{Admin, Client};
 use parking_lot::Mutex;
-use std::convert::Infallible;
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
-use std::thread::JoinHandle;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use topology::{StreamsBuilder, Topology};
 
 /// Runs a topology. Programs with the same application id share its work.
@@ -31,8 +32,9 @@ impl App {
     /// An application of what `define` defines. Its id names its group and the topics that it makes.
     ///
     /// # Errors
-    /// When the topology cannot run.
+    /// When the topology cannot run, or the options cannot work.
     pub fn new(application: &str, define: impl FnOnce(&StreamsBuilder), options: Options) -> Result<App, Error> {
+        options.check()?;
         let topology = Topology::build(application, define)?;
         Ok(App { application: application.to_owned(), topology, options, handle: Handle::new() })
     }
@@ -64,40 +66,8 @@ impl App {
     /// # Errors
     /// As [`App::run`].
     pub async fn run_until(self, stop: impl Future<Output = ()>) -> Result<(), Error> {
-        let handle = self.handle.clone();
         let client = Client::connect(&self.options.bootstrap, self.options.client.clone()).await?;
-        let shared = Arc::new(self.prepare(&client).await?);
-        let is_paused = handle.begin(&shared);
-        let threads = shared.options.threads.max(1);
-        let (stopping, stopped) = watch::channel(false);
-        let (ended, mut ends) = mpsc::channel(threads);
-        let start = |number| {
-            let (shared, is_paused, stopped) = (shared.clone(), is_paused.clone(), stopped.clone());
-            let work = async move || {
-                // Connections belong to the runtime of their thread.
-                let client = Client::connect(&shared.options.bootstrap, shared.options.client.clone()).await?;
-                Box::new(Worker::new(shared, number, is_paused, client).await?).run(stopped).await
-            };
-            start_thread(number, work, ended.clone())
-        };
-        let threads: Vec<JoinHandle<()>> = (0..threads).map(start).collect::<Result<_, _>>()?;
-        drop(ended);
-        let mut stop = std::pin::pin!(stop);
-        let (mut outcome, mut is_stopping) = (Ok(()), false);
-        loop {
-            tokio::select! {
-                () = &mut stop, if !is_stopping => {}
-                end = ends.recv() => match end {
-                    // One that cannot go on stops all: its tasks would fail elsewhere, too.
-                    Some(end) => outcome = outcome.and(end),
-                    None => break,
-                },
-            }
-            is_stopping = true;
-            stopping.send_replace(true);
-        }
-        let has_panicked = threads.into_iter().any(|thread| thread.join().is_err());
-        outcome.and(if has_panicked { Err(Error::State("a thread has panicked".to_owned())) } else { Ok(()) })
+        self.run_with(&client, stop, on_own_threads).await
     }
 
     /// Runs until `stop` is there on the calling thread, where many applications have room beside each other. Must live
@@ -106,83 +76,70 @@ impl App {
     /// # Errors
     /// As [`App::run`].
     pub async fn run_beside_others(self, client: Client, stop: impl Future<Output = ()>) -> Result<(), Error> {
-        let handle = self.handle.clone();
-        let (stopping, stopped) = watch::channel(false);
-        // Boxed, since it ends before the work begins, which may rest for long.
-        let begin = Box::pin(async {
-            let shared = Arc::new(self.prepare(&client).await?);
-            let is_paused = handle.begin(&shared);
-            Worker::new(shared, 0, is_paused, client).await.map(Box::new)
-        });
-        let mut is_stopping = stopped.clone();
-        let work = async {
-            let worker = tokio::select! {
-                worker = begin => worker?,
-                _ = is_stopping.wait_for(|is_stopping| *is_stopping) => return Ok(()),
-            };
-            worker.run(stopped).await
-        };
-        let stop = async {
-            stop.await;
-            stopping.send_replace(true);
-            std::future::pending::<Infallible>().await
-        };
-        tokio::select! {
-            end = work => end,
-            never = stop => match never {},
-        }
+        let run = async |shared, stopping| on_this_thread(shared, client.clone(), stopping).await;
+        self.run_with(&client, stop, run).await
     }
 
-    /// Makes what is missing.
-    async fn prepare(self, client: &Client) -> Result<Shared, Error> {
-        let App { application, topology, options, handle: _ } = self;
+    /// Makes what is missing, and has `run` work until its second argument turns true.
+    async fn run_with(
+        &self,
+        client: &Client,
+        stop: impl Future<Output = ()>,
+        run: impl AsyncFn(Arc<Shared>, watch::Sender<bool>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let mut stop = pin!(stop);
+        // Boxed, since it ends before the work begins, which may rest for long.
+        let shared = tokio::select! {
+            biased;
+            shared = Box::pin(self.prepare(client)) => Arc::new(shared?),
+            () = &mut stop => return Ok(()),
+        };
+        self.handle.begin(&shared);
+        let stopping = watch::Sender::new(false);
+        let mut work = pin!(run(shared, stopping.clone()));
+        tokio::select! {
+            end = &mut work => return end,
+            () = &mut stop => stopping.send_replace(true),
+        };
+        work.await
+    }
+
+    /// Makes the topics that are missing, and opens the state.
+    async fn prepare(&self, client: &Client) -> Result<Shared, Error> {
+        let App { application, topology, options, handle } = self;
         let topics: Vec<&str> = topology.topics().iter().map(|topic| &**topic).collect();
         let known = client.refresh_topics(&topics).await?;
-        let layout = Layout::new(&topology, |topic| {
+        let layout = Layout::new(topology, |topic| {
             known.topics.get(topic).and_then(|topic| i32::try_from(topic.partitions.len()).ok())
         })?;
-        let admin = Admin::new(client.clone());
-        let internal = topics::ensure(&admin, &known, &layout.internal, &options).await?;
-        let (folder, stores) = match &options.home {
-            Some(home) => (home.folder(), home.stores(&application)),
-            None => {
-                let folder = StateDir::take(&options.state_dir, &application)?;
-                let stores = match options.state_on {
-                    StateOn::Disk => Stores::on_disk(&folder.path().join("stores"))?,
-                    StateOn::Memory => Stores::in_memory(),
-                };
-                (Arc::new(folder), stores)
-            }
-        };
+        let internal = topics::ensure(&Admin::new(client.clone()), &known, &layout.internal, options).await?;
+        let (folder, stores) = self.open_state()?;
         Ok(Shared {
-            application,
-            topology,
+            application: application.clone(),
+            topology: topology.clone(),
+            globals: Globals::open(client, topology, &layout, &stores, options.isolation()).await?,
             layout,
-            options,
+            options: options.clone(),
             stores,
             internal,
             running: Mutex::default(),
             restored: AtomicU64::new(0),
+            is_paused: handle.is_paused(),
             folder,
         })
     }
-}
 
-/// Each worker has a thread with a runtime of its own, so that a long computation holds up nothing else.
-fn start_thread(
-    number: usize,
-    worker: impl AsyncFnOnce() -> Result<(), Error> + Send + 'static,
-    ended: mpsc::Sender<Result<(), Error>>,
-) -> Result<JoinHandle<()>, Error> {
-    let failed = |error: std::io::Error| Error::State(format!("cannot start a thread: {error}"));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-    let work = move || {
-        let end = tokio::task::LocalSet::new().block_on(&runtime, worker());
-        if ended.blocking_send(end).is_err() {
-            tracing::debug!("nobody waits for the end of thread {number}");
+    fn open_state(&self) -> Result<(Arc<StateDir>, Stores), Error> {
+        if let Some(home) = &self.options.home {
+            return Ok((home.folder(), home.stores(&self.application)));
         }
-    };
-    std::thread::Builder::new().name(format!("streams-{number}")).spawn(work).map_err(failed)
+        let folder = StateDir::take(&self.options.state_dir, &self.application)?;
+        let stores = match self.options.state_on {
+            StateOn::Disk => Stores::on_disk(&folder.path().join("stores"), self.options.memory())?,
+            StateOn::Memory => Stores::in_memory(),
+        };
+        Ok((Arc::new(folder), stores))
+    }
 }
 
 #[cfg(test)]

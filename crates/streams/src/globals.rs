@@ -1,71 +1,127 @@
-//! Global tables: each thread reads all partitions of their topics, up to the end before its tasks begin, and from then
-//! on as records come.
+//! Global tables: a process reads all partitions of their topics, up to the end before its tasks begin, and from then
+//! on as records come. It has one copy of each table, which all of its threads read.
 
 use crate::active_task::headers_of;
 use crate::error::Error;
 use crate::layout::Layout;
+use crate::stores::{GlobalStore, Stores};
+use crate::worker::Shared;
 use base::Offset;
 use client::{Client, Consumer, ConsumerOptions, Isolation, OutOfRange, PartitionRecords, Start};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::ops::ControlFlow;
-use topology::{GlobalStores, Incoming, MemoryStore, Topology};
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use tokio::sync::watch;
+use topology::{GlobalStores, Incoming, Topology};
 
+/// Stands for the end of a log in a request for offsets.
+const LATEST: i64 = -1;
+
+/// The global tables of an application.
 pub(crate) struct Globals {
-    pub(crate) stores: GlobalStores,
-    consumer: Consumer,
+    /// By the names of their stores.
+    tables: BTreeMap<String, Table>,
+    is_read: watch::Sender<bool>,
+}
+
+struct Table {
+    topic: Arc<str>,
+    store: GlobalStore,
+    /// The end of each partition when the application began.
+    ends: Vec<Offset>,
 }
 
 impl Globals {
-    /// Reads all that the topics have now.
-    pub(crate) async fn read(
+    /// Opens the stores, with the rows that they have from before.
+    pub(crate) async fn open(
         client: &Client,
         topology: &Topology,
         layout: &Layout,
+        stores: &Stores,
         isolation: Isolation,
     ) -> Result<Globals, Error> {
-        let options = ConsumerOptions { isolation, out_of_range: OutOfRange::Earliest, ..ConsumerOptions::default() };
-        let consumer = Consumer::new(client.clone(), options);
-        let stores = GlobalStores::new(topology, |_| Box::new(MemoryStore::default()));
-        let mut globals = Globals { stores, consumer };
-        let mut behind = Vec::new();
-        for topic in layout.subtopologies.iter().filter(|part| part.is_global).flat_map(|part| &part.sources) {
-            let name = &topology.topics()[*topic];
-            for partition in client.refresh_topic(name, false).await?.partitions {
-                let begin = globals.consumer.assign(name, partition.partition, Start::Earliest).await?;
-                let (_, end) = client.offset_range(name, partition.partition, isolation).await?;
-                if begin < end {
-                    behind.push((name.clone(), partition.partition, end));
-                }
+        let mut tables = BTreeMap::new();
+        for part in layout.subtopologies.iter().filter(|part| part.is_global) {
+            let (topic, name) = (topology.topics()[part.sources[0]].clone(), &part.stores[0].name);
+            let described = client.refresh_topic(&topic, false).await?;
+            let places: Vec<(&str, i32)> = described.partitions.iter().map(|one| (&*topic, one.partition)).collect();
+            let ends = client.list_offsets(&places, LATEST, isolation).await?;
+            let ends: Vec<Offset> = places.iter().map(|place| Offset(ends[place])).collect();
+            let store = stores.open_global(name, described.id, &ends)?;
+            tables.insert(name.clone(), Table { topic, store, ends });
+        }
+        Ok(Globals { is_read: watch::Sender::new(tables.is_empty()), tables })
+    }
+
+    pub(crate) fn is_empty(&self) -> bool {
+        self.tables.is_empty()
+    }
+
+    /// The stores for a thread's tasks, once they have all that their topics had when the application began.
+    pub(crate) async fn for_tasks(&self, topology: &Topology) -> GlobalStores {
+        self.is_read.subscribe().wait_for(|is_read| *is_read).await.expect("the sender is here");
+        self.of_partition(topology, 0)
+    }
+
+    /// A committed row; the outer `None` when no global table has a store of this name.
+    pub(crate) fn read(&self, store: &str, key: &[u8]) -> Option<Option<Vec<u8>>> {
+        Some(self.tables.get(store)?.store.read(key))
+    }
+
+    /// The stores as the reader of this partition number writes them.
+    fn of_partition(&self, topology: &Topology, partition: usize) -> GlobalStores {
+        GlobalStores::new(topology, |name| self.tables[name].store.of_partition(partition))
+    }
+}
+
+/// Keeps the global tables up to date, for ever.
+pub(crate) async fn follow(shared: &Shared, client: Client) -> Result<Infallible, Error> {
+    let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..shared.consumer_options() };
+    let mut consumer = Consumer::new(client, options);
+    let mut behind = Vec::new();
+    for Table { topic, store, ends } in shared.globals.tables.values() {
+        for ((at, end), partition) in ends.iter().enumerate().zip(0..) {
+            let start = Some(store.offset(at).0).filter(|offset| *offset > 0).map_or(Start::Earliest, Start::Offset);
+            consumer.assign(topic, partition, start).await?;
+            behind.push((topic, partition, end.0));
+        }
+    }
+    let mut writers = BTreeMap::new();
+    loop {
+        behind.retain(|(topic, partition, end)| consumer.position(topic, *partition).is_some_and(|at| at < *end));
+        if behind.is_empty() {
+            shared.globals.is_read.send_replace(true);
+        }
+        for records in poll(&mut consumer).await? {
+            let open = || shared.globals.of_partition(&shared.topology, records.partition.unsigned_abs() as usize);
+            take(shared, writers.entry(records.partition).or_insert_with(open), &records)?;
+        }
+    }
+}
+
+/// Waits for records, also through the absence of a broker.
+async fn poll(consumer: &mut Consumer) -> Result<Vec<PartitionRecords>, Error> {
+    loop {
+        match consumer.poll().await.map_err(Error::from) {
+            Err(error) if error.is_passing() => {
+                tracing::warn!(%error, "global tables are not up to date");
+                tokio::time::sleep(crate::worker::RECOVERY_PAUSE).await;
             }
+            polled => return polled,
         }
-        while !behind.is_empty() {
-            let polled = globals.consumer.poll().await?;
-            globals.take(layout, polled)?;
-            let consumer = &globals.consumer;
-            behind.retain(|(topic, partition, end)| consumer.position(topic, *partition).is_some_and(|at| at < *end));
-        }
-        Ok(globals)
     }
+}
 
-    /// Whether there are none.
-    pub(crate) fn is_idle(&self) -> bool {
-        self.consumer.is_idle()
-    }
-
-    /// Waits for records. A caller that stops waiting loses none.
-    pub(crate) async fn poll(&mut self) -> Result<Vec<PartitionRecords>, Error> {
-        Ok(self.consumer.poll().await?)
-    }
-
-    pub(crate) fn take(&mut self, layout: &Layout, polled: Vec<PartitionRecords>) -> Result<(), Error> {
-        for records in polled {
-            let topic = layout.places[&records.topic];
-            records.for_each(&mut |record| {
-                let (offset, timestamp, key, value) = (record.offset, record.timestamp, record.key, record.value);
-                let headers = &headers_of(record);
-                self.stores.process(topic, Incoming { offset: Offset(offset.0), timestamp, key, value, headers });
-                ControlFlow::Continue(())
-            })?;
-        }
-        Ok(())
-    }
+fn take(shared: &Shared, stores: &mut GlobalStores, records: &PartitionRecords) -> Result<(), Error> {
+    let (topic, mut count) = (shared.layout.places[&records.topic], 0);
+    records.for_each(&mut |record| {
+        let (offset, timestamp, key, value) = (record.offset, record.timestamp, record.key, record.value);
+        stores.process(topic, Incoming { offset, timestamp, key, value, headers: &headers_of(record) });
+        count += 1;
+        ControlFlow::Continue(())
+    })?;
+    shared.restored.fetch_add(count, Ordering::Relaxed);
+    shared.stores.check()
 }

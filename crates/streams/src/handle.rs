@@ -1,6 +1,7 @@
 //! Asking and steering an application while it runs, from anywhere in its program.
 
 use crate::error::Error;
+use crate::layout::TaskId;
 use crate::worker::Shared;
 use client::partition_for_key;
 use std::sync::atomic::Ordering;
@@ -22,9 +23,12 @@ impl Handle {
         Handle { running: Arc::default(), is_paused: watch::Sender::new(false), has_begun: watch::Sender::new(false) }
     }
 
-    pub(crate) fn begin(&self, shared: &Arc<Shared>) -> watch::Receiver<bool> {
+    pub(crate) fn begin(&self, shared: &Arc<Shared>) {
         self.running.get_or_init(|| Arc::downgrade(shared));
         self.has_begun.send_replace(true);
+    }
+
+    pub(crate) fn is_paused(&self) -> watch::Receiver<bool> {
         self.is_paused.subscribe()
     }
 
@@ -45,7 +49,7 @@ impl Handle {
     }
 
     /// How many changes of state this process has read from changelogs: for its tasks when they began, and for the
-    /// copies that it keeps of others.
+    /// copies that it keeps of others. The records of global tables count, too.
     #[must_use]
     pub fn restored(&self) -> u64 {
         self.shared().map_or(0, |shared| shared.restored.load(Ordering::Relaxed))
@@ -55,27 +59,35 @@ impl Handle {
         self.running.get()?.upgrade()
     }
 
-    /// The committed row of a key in a table, count or aggregation with this store.
+    /// The committed row of a key in a table, global table, count or aggregation with this store.
     ///
     /// # Errors
     /// [`Error::Elsewhere`] when another process has the key, or none has taken it over yet. Also when there is no such
     /// store of rows by key, or the row is of another type.
     pub fn get<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
         let shared = self.shared().ok_or_else(|| Error::State("the application does not run".to_owned()))?;
-        let (subtopology, partitions) = shared
-            .layout
-            .find_store(store)
-            .ok_or_else(|| Error::Invalid(format!("the application has no store {store} of rows by key")))?;
         let mut bytes = Vec::new();
         key.encode(&mut bytes);
-        let partition = partition_for_key(&bytes, partitions);
-        let task = crate::layout::TaskId { subtopology, partition };
-        if !shared.running.lock().contains(&task) {
-            return Err(Error::Elsewhere { task });
-        }
-        let row = shared.stores.read(task, store, &bytes);
+        let row = match shared.globals.read(store, &bytes) {
+            Some(row) => row,
+            None => read_of_task(&shared, store, &bytes)?,
+        };
+        shared.stores.check()?;
         // Rows stand after their time.
         let value = row.as_ref().and_then(|row| row.get(8..)).map(V::decode).transpose();
         value.map_err(|why| Error::Invalid(format!("the row in {store} is of another type: {why}")))
     }
+}
+
+/// A committed row of the task that has this key.
+fn read_of_task(shared: &Shared, store: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+    let (subtopology, partitions) = shared
+        .layout
+        .find_store(store)
+        .ok_or_else(|| Error::Invalid(format!("the application has no store {store} of rows by key")))?;
+    let task = TaskId { subtopology, partition: partition_for_key(key, partitions) };
+    if !shared.running.lock().contains(&task) {
+        return Err(Error::Elsewhere { task });
+    }
+    Ok(shared.stores.read(task, store, key))
 }

@@ -2,6 +2,7 @@
 //! have its own with threads and files.
 
 use crate::error::Error;
+use crate::memory::Memory;
 use crate::state_dir::StateDir;
 use crate::stores::{Files, Stores};
 use std::fmt;
@@ -28,7 +29,7 @@ impl Home {
     /// When nothing can be kept there.
     pub fn open(root: &Path) -> Result<Home, Error> {
         let folder = Arc::new(StateDir::take(root, "shared")?);
-        let files = Files::open(&folder.path().join("stores"))?;
+        let files = Files::open(&folder.path().join("stores"), Memory::default())?;
         Ok(Home { folder, files })
     }
 
@@ -59,7 +60,7 @@ mod tests {
     use crate::layout::TaskId;
     use base::{Offset, Uuid};
     use testing::Scratch;
-    use topology::{Bytes, Changes};
+    use topology::Changes;
 
     #[test]
     fn applications_have_rows_of_their_own_and_leave_none() {
@@ -68,8 +69,9 @@ mod tests {
         let task = TaskId { subtopology: 0, partition: 1 };
         let open = |name: &str| home.stores(name).open(task, "counts", Uuid(7), Offset(9)).expect("a store");
         for (name, value) in [("a", b"1"), ("ab", b"2")] {
-            let row = (Bytes::from_slice(b"k"), Some(Bytes::from_slice(value)));
-            open(name).apply(Changes { floor: Vec::new(), rows: [row].into() }, Offset(5));
+            let mut changes = Changes::default();
+            changes.rows.insert(b"k", Some(value));
+            open(name).apply(changes, Offset(5));
         }
         assert_eq!(open("a").get(b"k").as_deref(), Some(&b"1"[..]));
         assert_eq!(home.stores("a").stored().expect("progress"), [(task, 5)].into());

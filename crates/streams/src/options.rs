@@ -3,7 +3,8 @@
 use crate::dead_letters::Unreadable;
 use crate::error::Error;
 use crate::home::Home;
-use client::{ClientOptions, Start};
+use crate::memory::{self, Memory};
+use client::{ClientOptions, Isolation, Start};
 use config::Properties;
 use net::ClientSecurity;
 use std::collections::BTreeMap;
@@ -59,6 +60,9 @@ pub struct Options {
     /// `statestore.cache.max.entries`: changed rows that a task holds back until a commit, which tells only of the last
     /// change. 0 tells of every change.
     pub cache_entries_max: usize,
+    /// `memory.max.bytes`: the memory for rows and records, of all stores and threads together; at least 1 MiB. State
+    /// on [`StateOn::Memory`] comes on top of it. The stores in a [`Home`] share the default with each other.
+    pub memory_bytes_max: usize,
     /// The fate of a record that cannot be read (`deserialization.exception.handler`).
     pub unreadable: Unreadable,
     /// `num.standby.replicas`: other processes that keep the state of each task up to date, to go on with it at once.
@@ -82,6 +86,7 @@ impl Default for Options {
             start: None,
             session_timeout: Duration::from_secs(45),
             cache_entries_max: 10_000,
+            memory_bytes_max: memory::DEFAULT_BYTES,
             unreadable: Unreadable::default(),
             standbys: 0,
             client: ClientOptions::default(),
@@ -122,6 +127,26 @@ impl Options {
         Ok(options)
     }
 
+    /// Refuses options that cannot work.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        if self.memory_bytes_max < memory::BYTES_MIN {
+            let (given, least) = (self.memory_bytes_max, memory::BYTES_MIN);
+            return Err(Error::Invalid(format!("memory.max.bytes is {given}, and has to be at least {least}")));
+        }
+        Ok(())
+    }
+
+    pub(crate) fn memory(&self) -> Memory {
+        Memory { bytes_max: self.memory_bytes_max, threads: self.threads.max(1) }
+    }
+
+    pub(crate) fn isolation(&self) -> Isolation {
+        match self.guarantee {
+            Guarantee::ExactlyOnce => Isolation::ReadCommitted,
+            Guarantee::AtLeastOnce => Isolation::ReadUncommitted,
+        }
+    }
+
     fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
         let wrong = |wanted: &str| Error::Invalid(format!("{name} is `{value}`, and has to be {wanted}"));
         let number = || value.parse::<u64>().map_err(|_| wrong("a number"));
@@ -154,6 +179,7 @@ impl Options {
             "statestore.cache.max.entries" => {
                 self.cache_entries_max = value.parse().map_err(|_| wrong("a number of rows"))?;
             }
+            "memory.max.bytes" => self.memory_bytes_max = value.parse().map_err(|_| wrong("a number of bytes"))?,
             "num.standby.replicas" => self.standbys = value.parse().map_err(|_| wrong("a number of replicas"))?,
             "errors.dead.letter.queue.topic.name" => self.unreadable = Unreadable::DeadLetter(Some(value.to_owned())),
             "deserialization.exception.handler" | "default.deserialization.exception.handler" => {

@@ -12,7 +12,7 @@ use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::ops::{Bound, ControlFlow};
 use tokio::sync::watch;
-use topology::{Bytes, Changes, StateStore};
+use topology::{Changes, StateStore};
 
 /// Readers wait while so many changes are taken over.
 const TOGETHER_MAX: usize = 256;
@@ -120,7 +120,7 @@ impl TableCopy {
             if let Some((own, key)) = record.key.and_then(|own| Some((own, (self.form)(own)?))) {
                 let own = if own == key { &[] } else { own };
                 let row = |value: &[u8]| {
-                    let mut row = Bytes::with_capacity(HEAD_BYTES + own.len() + value.len());
+                    let mut row = Vec::with_capacity(HEAD_BYTES + own.len() + value.len());
                     row.extend_from_slice(&record.timestamp.0.to_be_bytes());
                     row.extend_from_slice(&record.offset.0.to_be_bytes());
                     row.extend_from_slice(&(own.len() as u32).to_be_bytes());
@@ -128,7 +128,7 @@ impl TableCopy {
                     row.extend_from_slice(value);
                     row
                 };
-                changes.rows.insert(Bytes::from_vec(key), record.value.map(row));
+                changes.rows.insert(&key, record.value.map(row).as_deref());
             }
             if changes.rows.len() >= TOGETHER_MAX {
                 store.lock().apply(std::mem::take(&mut changes), Offset(record.offset.0 + 1));

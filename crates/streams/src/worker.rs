@@ -15,12 +15,12 @@ use crate::assignor::{TaskAssignor, Told};
 use crate::error::Error;
 use crate::globals::Globals;
 use crate::layout::{Layout, TaskId};
-use crate::options::{Guarantee, Options};
+use crate::options::Options;
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
 use crate::time;
 use base::Uuid;
-use client::{Client, Consumer, ConsumerOptions, Isolation, OutOfRange, PartitionRecords, Producer, Start};
+use client::{Client, Consumer, ConsumerOptions, OutOfRange, PartitionRecords, Producer, Start};
 use parking_lot::Mutex;
 use place::Place;
 use standbys::Standbys;
@@ -30,7 +30,7 @@ use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use topology::Topology;
+use topology::{GlobalStores, Topology};
 
 /// Records that a task works on before others get their turn.
 const SLICE: usize = 1_000;
@@ -39,7 +39,10 @@ const WAITING_MAX: usize = 10_000;
 /// How often tasks are told the wall clock.
 const TICK: Duration = Duration::from_millis(100);
 /// A rest after an error that others have caused, before the group is joined again.
-const RECOVERY_PAUSE: Duration = Duration::from_millis(100);
+pub(crate) const RECOVERY_PAUSE: Duration = Duration::from_millis(100);
+/// Stores hold changes back from the disk for this long at most. A deletion may be gone from a compacted changelog
+/// after a day (`delete.retention.ms`), and a start could not read it again.
+const WRITE_OUT_INTERVAL: Duration = Duration::from_secs(600);
 /// How long the sessions of stopped members of another kind are waited for; they are 45 s where nothing else was said.
 const OTHERS_SESSION_MAX: Duration = Duration::from_secs(90);
 const OTHERS_SESSION_LOOK: Duration = Duration::from_secs(1);
@@ -53,22 +56,23 @@ pub(crate) struct Shared {
     pub(crate) layout: Layout,
     pub(crate) options: Options,
     pub(crate) stores: Stores,
+    pub(crate) globals: Globals,
     /// The ids of the topics that the application made, by name.
     pub(crate) internal: BTreeMap<Arc<str>, Uuid>,
     /// The tasks whose state is up to date in this process.
     pub(crate) running: Mutex<BTreeSet<TaskId>>,
-    /// Changes of state that were read from changelogs.
+    /// Changes of state that were read from changelogs and from the topics of global tables.
     pub(crate) restored: AtomicU64,
+    pub(crate) is_paused: watch::Receiver<bool>,
     /// Names this process, also after a restart.
     pub(crate) folder: Arc<StateDir>,
 }
 
 impl Shared {
-    pub(crate) fn isolation(&self) -> Isolation {
-        match self.options.guarantee {
-            Guarantee::ExactlyOnce => Isolation::ReadCommitted,
-            Guarantee::AtLeastOnce => Isolation::ReadUncommitted,
-        }
+    /// The options that all of its consumers have in common.
+    pub(crate) fn consumer_options(&self) -> ConsumerOptions {
+        let (isolation, max_bytes) = (self.options.isolation(), self.options.memory().fetch_bytes());
+        ConsumerOptions { isolation, max_bytes, ..ConsumerOptions::default() }
     }
 
     fn assignor(&self) -> Result<Box<TaskAssignor>, Error> {
@@ -100,7 +104,7 @@ pub(crate) struct Worker {
     place: Place,
     consumer: Consumer,
     producer: Producer,
-    globals: Globals,
+    globals: GlobalStores,
     tasks: Tasks,
     standbys: Standbys,
     /// Whether a transaction is open.
@@ -112,27 +116,22 @@ pub(crate) struct Worker {
     is_paused: watch::Receiver<bool>,
     committed_at: Option<Instant>,
     purged_at: Instant,
+    written_out_at: Instant,
 }
 
 impl Worker {
-    pub(crate) async fn new(
-        shared: Arc<Shared>,
-        number: usize,
-        is_paused: watch::Receiver<bool>,
-        client: Client,
-    ) -> Result<Worker, Error> {
+    pub(crate) async fn new(shared: Arc<Shared>, number: usize, client: Client) -> Result<Box<Worker>, Error> {
         // This ends a transaction that a killed process has left open, before anything is read.
         let producer = shared.new_producer(&client, shared.thread_id(number)).await?;
-        let globals = Globals::read(&client, &shared.topology, &shared.layout, shared.isolation()).await?;
+        let globals = shared.globals.for_tasks(&shared.topology).await;
         let out_of_range = match shared.options.start {
             None => OutOfRange::Fail,
             Some(Start::Latest) => OutOfRange::Latest,
             Some(_) => OutOfRange::Earliest,
         };
-        let isolation = shared.isolation();
         let waits_with_others = shared.options.home.is_some();
-        let consumer = ConsumerOptions { isolation, out_of_range, waits_with_others, ..ConsumerOptions::default() };
-        Ok(Worker {
+        let consumer = ConsumerOptions { out_of_range, waits_with_others, ..shared.consumer_options() };
+        Ok(Box::new(Worker {
             place: Place::new(&shared, &client, number)?,
             consumer: Consumer::new(client.clone(), consumer),
             producer,
@@ -142,13 +141,14 @@ impl Worker {
             is_open: false,
             is_interrupted: false,
             has_dead_letters: false,
-            is_paused,
+            is_paused: shared.is_paused.clone(),
             committed_at: None,
             purged_at: Instant::now(),
+            written_out_at: Instant::now(),
             shared,
             number,
             client,
-        })
+        }))
     }
 
     /// Works until `stop` says so.
@@ -215,6 +215,7 @@ impl Worker {
             if Instant::now() >= self.place.heartbeat_at() && !Box::pin(self.place.is_kept()).await? {
                 return Ok(Left::Rebalance);
             }
+            self.write_out_old_changes();
             let has_clock = self.shared.topology.has_wall_clock();
             let is_busy = has_clock || self.tasks.values().any(|task| task.is_at_work());
             let wake = if is_busy { Instant::now() + TICK } else { self.place.heartbeat_at() };
@@ -230,15 +231,19 @@ impl Worker {
             tokio::select! {
                 () = stopped(stop) => return Ok(Left::Stopped),
                 polled = self.consumer.poll(), if !self.consumer.is_idle() => self.queue(polled?)?,
-                polled = self.globals.poll(), if !self.globals.is_idle() => {
-                    self.globals.take(&self.shared.layout, polled?)?;
-                }
                 polled = self.standbys.poll(), if !self.standbys.is_idle() => {
                     self.standbys.take(&self.shared, polled?)?;
                 }
                 () = self.place.rest_until(wake) => {}
             }
             Box::pin(self.work()).await?;
+        }
+    }
+
+    fn write_out_old_changes(&mut self) {
+        if self.written_out_at.elapsed() >= WRITE_OUT_INTERVAL {
+            self.written_out_at = Instant::now();
+            self.shared.stores.write_out();
         }
     }
 
@@ -280,7 +285,7 @@ impl Worker {
     async fn work_on_task(&mut self, id: TaskId) -> Result<usize, Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(0) };
         let now = time::now();
-        let globals = &self.globals.stores;
+        let globals = &self.globals;
         let count = task.work(&self.shared.topology, globals, now, SLICE)?;
         task.task.advance_wall_clock(globals, now).map_err(|fault| task.failed(fault))?;
         match task.task.cached_changes() > self.shared.options.cache_entries_max {
@@ -304,10 +309,12 @@ impl Worker {
 
     /// A topic that waits for another one is not read without end.
     fn pause_full_inputs(&mut self) {
+        let inputs: usize = self.tasks.values().map(|task| task.inputs.len()).sum();
+        let bytes_max = self.shared.options.memory().waiting_bytes() / inputs.max(1);
         for task in self.tasks.values_mut() {
             let partition = task.id.partition;
             for input in &mut task.inputs {
-                let is_full = input.waiting() > WAITING_MAX;
+                let is_full = input.waiting() > WAITING_MAX || input.waiting_bytes() > bytes_max;
                 if is_full != input.is_paused {
                     self.consumer.pause(&input.name, partition, is_full);
                     input.is_paused = is_full;
@@ -318,7 +325,7 @@ impl Worker {
 }
 
 /// Returns when the application is to stop.
-async fn stopped(stop: &mut watch::Receiver<bool>) {
+pub(crate) async fn stopped(stop: &mut watch::Receiver<bool>) {
     if stop.wait_for(|stop| *stop).await.is_err() {
         tracing::debug!("the application has ended without a word");
     }

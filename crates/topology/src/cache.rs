@@ -7,20 +7,33 @@ use crate::context::{Context, NextChange, Origin, Outcome};
 use crate::datum::{Datum, Key};
 use crate::record::{Change, Headers};
 use crate::restore::logged;
+use crate::row_map::RowMap;
 use base::Timestamp;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-/// A row of a store.
-type Place = (usize, Vec<u8>);
-
 /// Changes that wait.
 #[derive(Default)]
 pub(crate) struct Cache {
-    waiting: BTreeMap<Place, Waiting>,
+    stores: BTreeMap<usize, OfStore>,
     /// Counts the changes, so that they are told in the order in which they came.
     number: u64,
+}
+
+/// The changes of one store.
+#[derive(Default)]
+struct OfStore {
+    /// The index of each row in `waiting`. Both have the rows in the same order.
+    indexes: RowMap,
+    waiting: Vec<Waiting>,
+}
+
+impl OfStore {
+    fn find(&mut self, row: &[u8]) -> Option<&mut Waiting> {
+        let index = self.indexes.get(row)??.try_into().expect("an index is stored whole");
+        Some(&mut self.waiting[usize::from_ne_bytes(index)])
+    }
 }
 
 struct Waiting {
@@ -70,46 +83,40 @@ impl<K: Key, V: Datum> Tell for Pending<K, V> {
 
 impl Cache {
     pub(crate) fn len(&self) -> usize {
-        self.waiting.len()
+        self.stores.values().map(|store| store.waiting.len()).sum()
     }
 
     pub(crate) fn clear(&mut self) {
-        self.waiting.clear();
+        self.stores.clear();
     }
 
-    /// Notes that a row is about to change.
-    pub(crate) fn note(&mut self, store: usize, row: &[u8], was_there: bool) {
-        let waiting = || Waiting { was_there, number: 0, change: None };
-        self.waiting.entry((store, row.to_vec())).or_insert_with(waiting);
-    }
-
-    /// Takes the changes of the first store that has some, in the order in which they came.
-    fn take_store(&mut self) -> Vec<(Place, Waiting)> {
-        let Some((&(store, _), _)) = self.waiting.first_key_value() else { return Vec::new() };
-        let others = self.waiting.split_off(&(store + 1, Vec::new()));
-        let mut changes: Vec<_> = std::mem::replace(&mut self.waiting, others).into_iter().collect();
-        changes.sort_by_key(|(_, waiting)| waiting.number);
-        changes
+    /// Notes that a row is about to change. `is_there` is only asked at the row's first change.
+    pub(crate) fn note(&mut self, store: usize, row: &[u8], is_there: impl FnOnce() -> bool) {
+        let OfStore { indexes, waiting } = self.stores.entry(store).or_default();
+        if indexes.get(row).is_none() {
+            indexes.insert(row, Some(&waiting.len().to_ne_bytes()));
+            waiting.push(Waiting { was_there: is_there(), number: 0, change: None });
+        }
     }
 }
 
-/// Tells of all changes that wait, and of those that follow from them.
+/// Tells of all changes that wait, and of those that follow from them: store by store, and within a store in the order
+/// in which they came.
 pub(crate) fn tell_all(context: &mut Context<'_>) -> Outcome {
-    loop {
-        let changes = context.cache.as_mut().map(|cache| cache.take_store()).unwrap_or_default();
-        if changes.is_empty() {
-            return Ok(());
-        }
-        for ((store, row), Waiting { was_there, change, .. }) in changes {
+    while let Some((store, of_store)) = context.cache.as_mut().and_then(|cache| cache.stores.pop_first()) {
+        let mut changes: Vec<_> = of_store.indexes.iter().map(|(row, _)| row).zip(of_store.waiting).collect();
+        changes.sort_by_key(|(_, waiting)| waiting.number);
+        for (row, Waiting { was_there, change, .. }) in changes {
             // No one has heard of a row that came and went.
             let Some(change) = change.filter(|change| was_there || !change.is_deletion()) else { continue };
-            let stored = context.rows(store).get(&row).map(std::borrow::Cow::into_owned);
+            let stored = context.rows(store).get(row).map(std::borrow::Cow::into_owned);
             let spec = &context.specs[store];
-            let (key, value) = logged(spec, &row, stored.as_deref());
+            let (key, value) = logged(spec, row, stored.as_deref());
             context.log(spec.changelog, &key, value, change.logged_at(), Headers::NONE);
             change.tell(context)?;
         }
     }
+    Ok(())
 }
 
 impl<K: Key, V: Datum> NextChange<K, V> {
@@ -125,7 +132,8 @@ impl<K: Key, V: Datum> NextChange<K, V> {
     ) -> Outcome {
         let Some(cache) = &mut context.cache else { return self.forward(context, change) };
         cache.number += 1;
-        let waiting = cache.waiting.get_mut(&(store, row())).expect("a row is noted before it changes");
+        let waiting = cache.stores.get_mut(&store).and_then(|store| store.find(&row()));
+        let waiting = waiting.expect("a row is noted before it changes");
         waiting.number = cache.number;
         let told = waiting.change.take().map(|before| before as Box<dyn Any>);
         let old = match told.map(|before| before.downcast::<Pending<K, V>>()) {

@@ -60,7 +60,7 @@ impl Context<'_> {
     pub(crate) fn set(&mut self, store: usize, row: &[u8], parts: Option<&[&[u8]]>) {
         let rows = self.stores[store].as_mut().expect("a task has the stores that its operators are connected to");
         if let Some(cache) = &mut self.cache {
-            cache.note(store, row, rows.get(row).is_some());
+            cache.note(store, row, || rows.get(row).is_some());
         }
         rows.put(row, parts);
     }

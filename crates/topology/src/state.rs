@@ -71,7 +71,7 @@ impl<K, V: Datum> KeyValueState<K, V> {
         if context.cache.is_none() {
             return self.put(context, key, value, at);
         }
-        let (time, mut bytes) = (at.0.to_be_bytes(), Vec::new());
+        let (time, mut bytes) = (at.0.to_be_bytes(), Vec::with_capacity(32));
         match value {
             Some(value) => {
                 value.encode(&mut bytes);

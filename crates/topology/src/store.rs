@@ -4,6 +4,7 @@
 //! [`StateStore`] as one piece, with the changelog's offset; an abort forgets them. So a store never holds what was not
 //! committed, and may lag behind its changelog.
 
+use crate::row_map::RowMap;
 use base::Offset;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -34,12 +35,12 @@ pub trait StateStore: Send {
 }
 
 /// Changes of a store.
-#[derive(Clone, Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub struct Changes {
     /// Keys below this one are gone, also those that `rows` has.
     pub floor: Vec<u8>,
     /// The new values; `None` deletes.
-    pub rows: BTreeMap<Bytes, Option<Bytes>>,
+    pub rows: RowMap,
 }
 
 /// A store in memory. After a restart it is empty, and restored from its changelog.
@@ -60,10 +61,10 @@ impl StateStore for MemoryStore {
     }
 
     fn apply(&mut self, changes: Changes, changelog: Offset) {
-        for (key, value) in changes.rows {
+        for (key, value) in changes.rows.iter() {
             match value {
-                Some(value) => self.rows.insert(key, value),
-                None => self.rows.remove(&key),
+                Some(value) => self.rows.insert(Bytes::from_slice(key), Bytes::from_slice(value)),
+                None => self.rows.remove(key),
             };
         }
         if self.rows.first_key_value().is_some_and(|(first, _)| first[..] < changes.floor[..]) {
@@ -80,19 +81,19 @@ impl StateStore for MemoryStore {
 /// Rows in order with changes over them, which are in order, too.
 pub fn overlay<'a>(
     rows: impl Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)>,
-    changes: impl Iterator<Item = (&'a Bytes, &'a Option<Bytes>)>,
+    changes: impl Iterator<Item = (&'a [u8], Option<&'a [u8]>)>,
 ) -> impl Iterator<Item = (Cow<'a, [u8]>, Cow<'a, [u8]>)> {
     let (mut old, mut new) = (rows.peekable(), changes.peekable());
     std::iter::from_fn(move || {
         loop {
             let Some((changed, _)) = new.peek() else { return old.next() };
-            if let Some(row) = old.next_if(|(key, _)| key.as_ref() < changed.as_slice()) {
+            if let Some(row) = old.next_if(|(key, _)| key.as_ref() < *changed) {
                 return Some(row);
             }
             let (key, value) = new.next()?;
-            old.next_if(|(same, _)| same.as_ref() == key.as_slice());
+            old.next_if(|(same, _)| same.as_ref() == key);
             if let Some(value) = value {
-                return Some((Cow::Borrowed(&key[..]), Cow::Borrowed(&value[..])));
+                return Some((Cow::Borrowed(key), Cow::Borrowed(value)));
             }
         }
     })
@@ -114,21 +115,14 @@ impl Rows {
             return None;
         }
         match self.changes.rows.get(key) {
-            Some(changed) => changed.as_deref().map(Cow::Borrowed),
+            Some(changed) => changed.map(Cow::Borrowed),
             None => self.committed.get(key),
         }
     }
 
     /// Sets the value of `key` to the joined `parts`; `None` deletes it.
     pub(crate) fn put(&mut self, key: &[u8], parts: Option<&[&[u8]]>) {
-        let row = self.changes.rows.entry(Bytes::from_slice(key)).or_default();
-        *row = parts.map(|parts| {
-            // A row that is written again and again keeps its buffer.
-            let mut value = row.take().unwrap_or_default();
-            value.clear();
-            parts.iter().for_each(|part| value.extend_from_slice(part));
-            value
-        });
+        self.changes.rows.insert_joined(key, parts);
     }
 
     /// Forgets all rows below `floor`, which never falls.
@@ -167,18 +161,22 @@ impl Rows {
             Bound::Unbounded => Bound::Included(&self.changes.floor[..]),
             from => from,
         };
-        overlay(self.committed.scan(from), self.changes.rows.range::<[u8], _>((from, Bound::Unbounded)))
+        overlay(self.committed.scan(from), self.changes.rows.range(from))
     }
 
     /// The keys from `from` on that were changed since the last commit, with their values now.
     pub(crate) fn changed(&self, from: &[u8]) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
-        let changed = self.changes.rows.range::<[u8], _>((Bound::Included(from), Bound::Unbounded));
-        changed.map(|(key, value)| (&key[..], value.as_deref()))
+        self.changes.rows.range(Bound::Included(from))
+    }
+
+    /// The memory that the changes since the last commit take.
+    pub(crate) fn uncommitted_bytes(&self) -> usize {
+        self.changes.rows.memory_bytes()
     }
 
     pub(crate) fn commit(&mut self, changelog: Offset) {
         let floor = self.changes.floor.clone();
-        let changes = std::mem::replace(&mut self.changes, Changes { floor, rows: BTreeMap::new() });
+        let changes = std::mem::replace(&mut self.changes, Changes { floor, rows: RowMap::default() });
         self.committed.apply(changes, changelog);
     }
 

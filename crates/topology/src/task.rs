@@ -259,6 +259,12 @@ impl Task {
         self.cache.as_ref().map_or(0, Cache::len)
     }
 
+    /// The memory that the changes of its stores since the last commit take. An application bounds it by committing.
+    #[must_use]
+    pub fn uncommitted_bytes(&self) -> usize {
+        self.stores.iter().flatten().map(Rows::uncommitted_bytes).sum()
+    }
+
     /// Tells of the changes that wait, and writes out all that operators held back from their changelogs. Comes before
     /// the transaction ends, and [`Task::commit`] after it.
     ///

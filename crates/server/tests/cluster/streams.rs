@@ -58,10 +58,14 @@ async fn begin_with(name: &str, results: &str, delay_ms: &'static str) -> (Clust
     cluster.wait_ready().await;
     let client = client(&cluster).await;
     for topic in ["lines", results] {
-        let topic = NewTopic { name: topic.to_owned(), partitions: Some(PARTITIONS), ..NewTopic::default() };
-        Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
+        make(&client, topic).await;
     }
     (cluster, client)
+}
+
+async fn make(client: &Client, topic: &str) {
+    let topic = NewTopic { name: topic.to_owned(), partitions: Some(PARTITIONS), ..NewTopic::default() };
+    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
 }
 
 /// Writes each word so many times.
@@ -259,4 +263,48 @@ async fn a_process_with_copies_goes_on_with_the_tasks_of_another() {
     let (one, other) = tokio::join!(one.run_until(first_ends), other.run_until(story));
     one.and(other).expect("clean stops");
     assert_eq!(counts(&client, "counts-of-words", WORDS.len() * 20).await, each_up_to(20));
+}
+
+/// Replaces each word by its length, which a global table has.
+fn look_up_lengths(builder: &StreamsBuilder) {
+    let lengths = builder.global_table_in::<String, i64>("lengths", "rows");
+    let words = builder.stream::<String, String>("lines").select_key(|_, word| Some(word.clone()));
+    words.join_global_table(&lengths, |_, word| Some(word.clone()), |_, length| *length).to("words");
+}
+
+#[tokio::test]
+async fn a_global_table_is_read_once_for_all_threads_and_not_again_after_a_restart() {
+    let (cluster, client) = begin("streams-global", "words").await;
+    make(&client, "lengths").await;
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    for word in WORDS {
+        let (key, value) = (Some(word.as_bytes()), (word.len() as i64).to_be_bytes());
+        let record = ToSend { key, value: Some(&value), timestamp_ms: 1, ..ToSend::default() };
+        producer.send("lengths", &record).await.expect("it is taken");
+    }
+    producer.flush().await.expect("all are written");
+    let folder = Scratch::new("streams-state");
+    for (times, read) in [(1, WORDS.len() as u64), (2, 0)] {
+        write(&client, 1).await;
+        let options = Options { threads: 2, memory_bytes_max: 1024 * 1024, ..options(&cluster, &folder) };
+        let app = App::new("lengths", look_up_lengths, options).expect("a topology");
+        let handle = app.handle();
+        let story = async {
+            assert_eq!(counts(&client, "words", WORDS.len() * times).await["question"], vec![8; times]);
+            assert_eq!(handle.get::<String, i64>("rows", &"not".to_owned()).expect("it is here"), Some(3));
+            assert_eq!(handle.restored(), read);
+        };
+        app.run_until(story).await.expect("a clean stop");
+    }
+}
+
+/// The other threads went on, and the application never told of the panic.
+#[tokio::test]
+async fn a_panic_in_one_thread_ends_the_application() {
+    let (cluster, client) = begin("streams-panic", "counts-of-words").await;
+    let folder = Scratch::new("streams-state");
+    write(&client, 1).await;
+    let app = App::new("words", count_words(0), Options { threads: 2, ..options(&cluster, &folder) });
+    let died = tokio::time::timeout(PATIENCE, app.expect("a topology").run_until(std::future::pending())).await;
+    assert!(matches!(&died, Ok(Err(Error::State(why))) if why.contains("panicked")), "{died:?}");
 }

@@ -1,7 +1,7 @@
 //! A store that its task writes, and that others read: it outlives the task, too.
 
 use base::Offset;
-use parking_lot::RwLock;
+use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Bound;
@@ -26,6 +26,14 @@ impl<S> Shared<S> {
         Shared(Arc::new(RwLock::new(store)))
     }
 
+    pub(super) fn read(&self) -> RwLockReadGuard<'_, S> {
+        self.0.read()
+    }
+
+    pub(super) fn write(&self) -> RwLockWriteGuard<'_, S> {
+        self.0.write()
+    }
+
     /// The store for as long as its task has it.
     pub(super) fn downgrade(&self) -> WeakShared<S> {
         WeakShared(Arc::downgrade(&self.0))
@@ -36,6 +44,10 @@ impl<S> Shared<S> {
 pub(super) struct WeakShared<S>(Weak<RwLock<S>>);
 
 impl<S> WeakShared<S> {
+    pub(super) fn is_open(&self) -> bool {
+        self.0.strong_count() > 0
+    }
+
     pub(super) fn upgrade(&self) -> Option<Shared<S>> {
         self.0.upgrade().map(Shared)
     }

@@ -1,11 +1,12 @@
 //! One suite for stores on disk and in memory, with a map beside them.
 
 use super::{Stores, TaskId};
+use crate::memory::Memory;
 use base::{Offset, Uuid};
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use testing::Scratch;
-use topology::{Bytes, Changes, StateStore};
+use topology::{Changes, StateStore};
 
 const TASK: TaskId = TaskId { subtopology: 1, partition: 4 };
 const END: Offset = Offset(1_000_000);
@@ -23,11 +24,11 @@ fn agree(stores: &Stores) {
         seed >> 8
     };
     for commit in 1..300_u32 {
-        let mut changes = Changes { floor: vec![(commit / 10) as u8], rows: BTreeMap::new() };
+        let mut changes = Changes { floor: vec![(commit / 10) as u8], ..Changes::default() };
         for _ in 0..next() % 20 {
             let key = vec![(next() % 256) as u8, (next() % 4) as u8];
             let value = (next() % 4 > 0).then(|| next().to_be_bytes().to_vec());
-            changes.rows.insert(Bytes::from_slice(&key), value.as_deref().map(Bytes::from_slice));
+            changes.rows.insert(&key, value.as_deref());
             match value {
                 Some(value) => map.insert(key, value),
                 None => map.remove(&key),
@@ -47,24 +48,32 @@ fn agree(stores: &Stores) {
 }
 
 fn put(store: &mut dyn StateStore, key: &[u8], changelog: i64) {
-    let rows = [(Bytes::from_slice(key), Some(Bytes::from_slice(b"value")))].into();
-    store.apply(Changes { floor: Vec::new(), rows }, Offset(changelog));
+    let mut changes = Changes::default();
+    changes.rows.insert(key, Some(b"value"));
+    store.apply(changes, Offset(changelog));
 }
 
 #[test]
 fn stores_are_maps() {
     let scratch = Scratch::new("stores-are-maps");
-    agree(&Stores::on_disk(&scratch).expect("a folder"));
+    agree(&Stores::on_disk(&scratch, Memory::default()).expect("a folder"));
     agree(&Stores::in_memory());
+}
+
+/// With so little memory, the changes are written out every few commits.
+#[test]
+fn a_store_that_is_written_out_often_is_a_map() {
+    let scratch = Scratch::new("written-out-often");
+    agree(&Stores::on_disk(&scratch, Memory { bytes_max: 4 * 1024, threads: 1 }).expect("a folder"));
 }
 
 #[test]
 fn a_store_on_disk_is_there_again() {
     let scratch = Scratch::new("store-again");
-    let stores = Stores::on_disk(&scratch).expect("a folder");
+    let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
     put(&mut *stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens"), b"a", 7);
     drop(stores);
-    let stores = Stores::on_disk(&scratch).expect("the folder");
+    let stores = Stores::on_disk(&scratch, Memory::default()).expect("the folder");
     assert_eq!(stores.stored().expect("it can be read"), [(TASK, 7)].into());
     let store = stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens");
     assert_eq!((store.get(b"a").as_deref(), store.changelog()), (Some(&b"value"[..]), Offset(7)));
@@ -73,7 +82,7 @@ fn a_store_on_disk_is_there_again() {
 #[test]
 fn a_store_of_another_changelog_is_emptied() {
     let scratch = Scratch::new("store-of-another");
-    for stores in [Stores::on_disk(&scratch).expect("a folder"), Stores::in_memory()] {
+    for stores in [Stores::on_disk(&scratch, Memory::default()).expect("a folder"), Stores::in_memory()] {
         put(&mut *stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens"), b"a", 7);
         // The topic was deleted and made again.
         let store = stores.open(TASK, "rows", Uuid(99), END).expect("it opens");
@@ -84,4 +93,62 @@ fn a_store_of_another_changelog_is_emptied() {
         let store = stores.open(TASK, "rows", Uuid(99), Offset(6)).expect("it opens");
         assert_eq!((store.get(b"b"), store.changelog()), (None, Offset(0)));
     }
+}
+
+#[test]
+fn the_last_value_stays_through_many_starts() {
+    let scratch = Scratch::new("many-starts");
+    for start in 1..=6_u8 {
+        let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
+        let mut store = stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens");
+        let before = (start > 1).then_some([start - 1]);
+        assert_eq!(store.get(b"a").as_deref(), before.as_ref().map(|value| &value[..]));
+        let mut changes = Changes::default();
+        changes.rows.insert(b"a", Some(&[start]));
+        store.apply(changes, Offset(start.into()));
+    }
+}
+
+/// Kafka has such keys, and fjall panics at them.
+#[test]
+fn an_empty_key_is_kept_and_a_huge_one_is_refused() {
+    let scratch = Scratch::new("odd-keys");
+    let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
+    put(&mut *stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens"), b"", 1);
+    let mut store = stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens");
+    assert_eq!(rows(&*store, Bound::Unbounded), [(vec![], b"value".to_vec())]);
+    assert_eq!((store.get(&vec![7; 70_000]), stores.check().is_ok()), (None, true));
+    put(&mut *store, &vec![7; 70_000], 2);
+    drop(store);
+    let refused = stores.check().expect_err("it cannot be written").to_string();
+    assert!(refused.contains("a key has 70000 bytes"), "{refused}");
+}
+
+/// `stored` reads the disk alone, as a start after a kill would.
+#[test]
+fn changes_that_are_held_back_reach_the_disk_when_asked() {
+    let scratch = Scratch::new("write-out");
+    let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
+    let mut store = stores.open(TASK, "rows", Uuid::ONE, END).expect("it opens");
+    put(&mut *store, b"a", 7);
+    assert_eq!(stores.stored().expect("it can be read"), [].into());
+    stores.write_out();
+    assert_eq!(stores.stored().expect("it can be read"), [(TASK, 7)].into());
+}
+
+#[test]
+fn a_global_table_keeps_the_offset_of_each_partition() {
+    let scratch = Scratch::new("global-store");
+    let stores = Stores::on_disk(&scratch, Memory::default()).expect("a folder");
+    let table = stores.open_global("rows", Uuid::ONE, &[END; 2]).expect("it opens");
+    put(&mut *table.of_partition(0), b"a", 7);
+    put(&mut *table.of_partition(1), b"b", 3);
+    drop(table);
+    // The topic has got one more partition.
+    let table = stores.open_global("rows", Uuid::ONE, &[END; 3]).expect("it opens");
+    assert_eq!([0, 1, 2].map(|partition| table.offset(partition).0), [7, 3, 0]);
+    assert_eq!(rows(&*table.of_partition(2), Bound::Unbounded).len(), 2);
+    drop(table);
+    let table = stores.open_global("rows", Uuid::ONE, &[END, Offset(2)]).expect("it opens");
+    assert_eq!((table.offset(0), table.read(b"a")), (Offset(0), None));
 }

@@ -28,7 +28,8 @@ impl Shared {
             Guarantee::ExactlyOnce => Some(Transactional { id, timeout: TRANSACTION_TIMEOUT }),
             Guarantee::AtLeastOnce => None,
         };
-        let options = ProducerOptions { transactional, ..ProducerOptions::default() };
+        let buffer_bytes = self.options.memory().producer_bytes();
+        let options = ProducerOptions { transactional, buffer_bytes, ..ProducerOptions::default() };
         Ok(Producer::new(client.clone(), options).await?)
     }
 }
@@ -70,7 +71,7 @@ impl Worker {
     /// Has a task tell of the changes that it holds back, and sends them.
     pub(super) async fn flush(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
-        task.task.flush(&self.globals.stores, time::now()).map_err(|fault| task.failed(fault))?;
+        task.task.flush(&self.globals, time::now()).map_err(|fault| task.failed(fault))?;
         self.send(id).await
     }
 
@@ -108,10 +109,13 @@ impl Worker {
         Ok(())
     }
 
-    /// Whether there is something to commit, and the last commit was long enough ago.
+    /// Whether there is something to commit, and either the last commit was long enough ago or memory is short.
     pub(super) fn is_commit_due(&self) -> bool {
         let interval = self.shared.options.commit_interval;
-        self.committed_at.is_none_or(|at| at.elapsed() >= interval) && self.tasks.values().any(|task| task.is_dirty)
+        let bytes: usize = self.tasks.values().map(|task| task.task.uncommitted_bytes()).sum();
+        let is_full = bytes > self.shared.options.memory().uncommitted_bytes();
+        (is_full || self.committed_at.is_none_or(|at| at.elapsed() >= interval))
+            && self.tasks.values().any(|task| task.is_dirty)
     }
 
     /// Commits all that was worked on.

@@ -32,7 +32,7 @@ impl Worker {
         };
         // Waits for transactions that others have left: only then is it known how far the tasks are.
         let admin = Admin::new(self.client.clone());
-        let committed = admin.group_offsets(&self.shared.application, self.shared.isolation()).await?;
+        let committed = admin.group_offsets(&self.shared.application, self.shared.options.isolation()).await?;
         let ends = self.changelog_ends(&(&tasks | &standbys)).await?;
         for id in tasks {
             let inputs = self.assign(id, &committed).await?;

@@ -23,8 +23,7 @@ impl Worker {
     /// is done.
     pub(super) async fn restore(&mut self, stop: &mut watch::Receiver<bool>) -> Result<bool, Error> {
         // A log that was compacted or cut begins later than the store is.
-        let (isolation, out_of_range) = (self.shared.isolation(), OutOfRange::Earliest);
-        let options = ConsumerOptions { isolation, out_of_range, ..ConsumerOptions::default() };
+        let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..self.shared.consumer_options() };
         let mut consumer = Consumer::new(self.client.clone(), options);
         let mut behind = self.find_behind(&mut consumer).await?;
         if behind.is_empty() {

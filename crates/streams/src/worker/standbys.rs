@@ -14,8 +14,7 @@ pub(super) struct Standbys {
 
 impl Standbys {
     pub(super) fn new(client: &Client, shared: &Shared) -> Standbys {
-        let (isolation, out_of_range) = (shared.isolation(), OutOfRange::Earliest);
-        let options = ConsumerOptions { isolation, out_of_range, ..ConsumerOptions::default() };
+        let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..shared.consumer_options() };
         Standbys { tasks: Tasks::new(), consumer: Consumer::new(client.clone(), options) }
     }
 

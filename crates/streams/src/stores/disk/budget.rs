@@ -1,0 +1,46 @@
+//! The memory for rows that all stores of a database share. A busy store may use what the others leave.
+
+use super::store::DiskStore;
+use crate::stores::shared::WeakShared;
+use parking_lot::Mutex;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+pub(super) struct Budget {
+    bytes_max: usize,
+    bytes: AtomicUsize,
+    stores: Mutex<Vec<WeakShared<DiskStore>>>,
+}
+
+impl Budget {
+    pub(super) fn new(bytes_max: usize) -> Budget {
+        Budget { bytes_max, bytes: AtomicUsize::new(0), stores: Mutex::default() }
+    }
+
+    /// Takes a store in, and forgets those that were closed.
+    pub(super) fn add(&self, store: WeakShared<DiskStore>) {
+        let mut stores = self.stores.lock();
+        stores.retain(WeakShared::is_open);
+        stores.push(store);
+    }
+
+    /// Notes that a store which took `before` bytes takes `now` bytes.
+    pub(super) fn note(&self, before: usize, now: usize) {
+        self.bytes.fetch_add(now, Ordering::Relaxed);
+        self.bytes.fetch_sub(before, Ordering::Relaxed);
+    }
+
+    pub(super) fn bytes(&self) -> usize {
+        self.bytes.load(Ordering::Relaxed)
+    }
+
+    /// Has the largest stores give memory back until all fit. The caller must not hold the lock of a store.
+    pub(super) fn enforce(&self) {
+        while self.bytes() > self.bytes_max {
+            let open: Vec<_> = self.stores.lock().iter().filter_map(WeakShared::upgrade).collect();
+            let largest = open.iter().max_by_key(|store| store.read().memory_bytes());
+            if !largest.is_some_and(|store| store.write().shrink()) {
+                return;
+            }
+        }
+    }
+}

@@ -1,0 +1,118 @@
+//! Where the parts of an application run: its workers, and the reader of its global tables.
+//!
+//! When one of them cannot go on, all stop: its tasks would fail elsewhere, too.
+
+use crate::error::Error;
+use crate::globals;
+use crate::worker::{Shared, Worker, stopped};
+use client::Client;
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use tokio::sync::{mpsc, watch};
+
+#[derive(Clone, Copy)]
+enum Part {
+    Worker(usize),
+    Globals,
+}
+
+/// Gives each part a thread with a runtime of its own, so that a long computation holds up nothing else.
+pub(crate) async fn on_own_threads(shared: Arc<Shared>, stopping: watch::Sender<bool>) -> Result<(), Error> {
+    let workers = (0..shared.options.threads.max(1)).map(Part::Worker);
+    let parts: Vec<Part> = workers.chain((!shared.globals.is_empty()).then_some(Part::Globals)).collect();
+    let (ended, mut ends) = mpsc::channel(parts.len());
+    let start = |part| start_thread(part, shared.clone(), stopping.subscribe(), ended.clone());
+    let threads: Vec<JoinHandle<()>> = parts.into_iter().map(start).collect::<Result<_, _>>()?;
+    drop(ended);
+    let mut outcome = Ok(());
+    while let Some(end) = ends.recv().await {
+        outcome = outcome.and(end);
+        stopping.send_replace(true);
+    }
+    let has_panicked = threads.into_iter().any(|thread| thread.join().is_err());
+    outcome.and(if has_panicked { Err(Error::State("a thread has panicked".to_owned())) } else { Ok(()) })
+}
+
+/// Runs one worker, and the reader of global tables beside it.
+pub(crate) async fn on_this_thread(
+    shared: Arc<Shared>,
+    client: Client,
+    stopping: watch::Sender<bool>,
+) -> Result<(), Error> {
+    let work = async {
+        let end = work(&shared, 0, client.clone(), stopping.subscribe()).await;
+        stopping.send_replace(true);
+        end
+    };
+    let follow = async {
+        if shared.globals.is_empty() {
+            return Ok(());
+        }
+        let end = Box::pin(follow_globals(&shared, client.clone(), stopping.subscribe())).await;
+        stopping.send_replace(true);
+        end
+    };
+    let (worked, followed) = tokio::join!(work, follow);
+    worked.and(followed)
+}
+
+fn start_thread(
+    part: Part,
+    shared: Arc<Shared>,
+    stop: watch::Receiver<bool>,
+    ended: mpsc::Sender<Result<(), Error>>,
+) -> Result<JoinHandle<()>, Error> {
+    let failed = |error: std::io::Error| Error::State(format!("cannot start a thread: {error}"));
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
+    let name = match part {
+        Part::Worker(number) => format!("streams-{number}"),
+        Part::Globals => "streams-global".to_owned(),
+    };
+    let run = move || {
+        let mut report = Report { ended, end: Err(Error::State("a thread has panicked".to_owned())) };
+        report.end = tokio::task::LocalSet::new().block_on(&runtime, async move {
+            // Connections belong to the runtime of their thread.
+            let client = Client::connect(&shared.options.bootstrap, shared.options.client.clone()).await?;
+            match part {
+                Part::Worker(number) => work(&shared, number, client, stop).await,
+                Part::Globals => follow_globals(&shared, client, stop).await,
+            }
+        });
+    };
+    std::thread::Builder::new().name(name).spawn(run).map_err(failed)
+}
+
+/// Tells of the end of a thread, also after a panic: the other threads have to stop then, too.
+struct Report {
+    ended: mpsc::Sender<Result<(), Error>>,
+    end: Result<(), Error>,
+}
+
+impl Drop for Report {
+    fn drop(&mut self) {
+        // The channel has room for the end of each thread.
+        if self.ended.try_send(self.end.clone()).is_err() {
+            tracing::debug!("the application has ended before one of its threads");
+        }
+    }
+}
+
+async fn work(
+    shared: &Arc<Shared>,
+    number: usize,
+    client: Client,
+    mut stop: watch::Receiver<bool>,
+) -> Result<(), Error> {
+    let worker = tokio::select! {
+        worker = Box::pin(Worker::new(shared.clone(), number, client)) => worker?,
+        () = stopped(&mut stop) => return Ok(()),
+    };
+    worker.run(stop).await
+}
+
+async fn follow_globals(shared: &Shared, client: Client, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
+    tokio::select! {
+        never = globals::follow(shared, client) => match never? {},
+        () = stopped(&mut stop) => Ok(()),
+    }
+}

@@ -1,0 +1,207 @@
+//! Changed rows in memory: a hash table over one buffer.
+//!
+//! Most stores are only read by key, so a row costs one hash and no allocation. The keys are sorted when a range is
+//! first asked for, and are kept sorted from then on. The order of the hash table never shows.
+
+use crate::store::Bytes;
+use foldhash::fast::RandomState;
+use hashbrown::HashTable;
+use std::collections::BTreeSet;
+use std::hash::BuildHasher;
+use std::ops::Bound;
+use std::sync::OnceLock;
+
+/// Three lengths stand before each row: of its key, of the room for its value, and of its value.
+const HEAD_BYTES: usize = 12;
+/// As the length of a value: the row is deleted.
+const DELETED: u32 = u32::MAX;
+/// As the length of a value: the row has outgrown its room, and stands further on in the buffer.
+const MOVED: u32 = u32::MAX - 1;
+/// About the memory that a key takes among the sorted ones.
+const SORTED_KEY_BYTES: usize = 96;
+
+/// New values of rows by key. A value of `None` says that the row is deleted.
+#[derive(Debug, Default)]
+pub struct RowMap {
+    buffer: Vec<u8>,
+    /// Where each row begins in the buffer.
+    starts: HashTable<usize>,
+    /// Bytes of the buffer that moved rows have left behind.
+    unused: usize,
+    sorted: OnceLock<BTreeSet<Bytes>>,
+    hasher: RandomState,
+}
+
+impl RowMap {
+    /// How many rows it has, deleted ones included.
+    #[must_use]
+    pub fn len(&self) -> usize {
+        self.starts.len()
+    }
+
+    /// Whether it has no rows.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.starts.is_empty()
+    }
+
+    /// About how much memory it takes.
+    #[must_use]
+    pub fn memory_bytes(&self) -> usize {
+        let sorted = self.sorted.get().map_or(0, BTreeSet::len);
+        self.buffer.len() + self.starts.allocation_size() + sorted * SORTED_KEY_BYTES
+    }
+
+    /// The value of a row: `None` when the map does not have the key, `Some(None)` when the row is deleted.
+    #[must_use]
+    pub fn get(&self, key: &[u8]) -> Option<Option<&[u8]>> {
+        if self.is_empty() {
+            return None;
+        }
+        let start = self.starts.find(self.hasher.hash_one(key), |&start| key_at(&self.buffer, start) == key)?;
+        Some(row_at(&self.buffer, *start).1)
+    }
+
+    /// Sets the value of a row; `None` deletes it.
+    pub fn insert(&mut self, key: &[u8], value: Option<&[u8]>) {
+        self.insert_joined(key, value.as_ref().map(std::slice::from_ref));
+    }
+
+    /// Sets the value of a row to the joined `parts`; `None` deletes it.
+    pub(crate) fn insert_joined(&mut self, key: &[u8], parts: Option<&[&[u8]]>) {
+        let RowMap { buffer, starts, unused, sorted, hasher } = self;
+        let hash = hasher.hash_one(key);
+        let Some(start) = starts.find_mut(hash, |&start| key_at(buffer, start) == key) else {
+            let start = append(buffer, key, parts);
+            starts.insert_unique(hash, start, |&start| hasher.hash_one(key_at(buffer, start)));
+            if let Some(sorted) = sorted.get_mut() {
+                sorted.insert(Bytes::from_slice(key));
+            }
+            return;
+        };
+        if overwrite(buffer, *start, parts) {
+            return;
+        }
+        set_value_length(buffer, *start, MOVED);
+        *unused += end_of(buffer, *start) - *start;
+        *start = append(buffer, key, parts);
+        if *unused > buffer.len() / 2 {
+            self.compact();
+        }
+    }
+
+    /// The rows in the order in which they stand in the buffer. A row whose value never grew stands where it came.
+    pub fn iter(&self) -> impl Iterator<Item = (&[u8], Option<&[u8]>)> {
+        let mut next = 0;
+        let starts = std::iter::from_fn(move || {
+            (next < self.buffer.len()).then(|| {
+                let end = end_of(&self.buffer, next);
+                std::mem::replace(&mut next, end)
+            })
+        });
+        starts.filter(|&start| head(&self.buffer, start)[2] != MOVED).map(|start| row_at(&self.buffer, start))
+    }
+
+    /// The rows from `from` on, in the order of their keys.
+    pub fn range<'m>(&'m self, from: Bound<&[u8]>) -> impl Iterator<Item = (&'m [u8], Option<&'m [u8]>)> + use<'m> {
+        let sorted = self.sorted.get_or_init(|| self.iter().map(|(key, _)| Bytes::from_slice(key)).collect());
+        let keys = sorted.range::<[u8], _>((from, Bound::Unbounded));
+        keys.map(|key| (&key[..], self.get(key).expect("each sorted key has a row")))
+    }
+
+    fn compact(&mut self) {
+        let mut compact = RowMap::default();
+        self.iter().for_each(|(key, value)| compact.insert(key, value));
+        *self = RowMap { sorted: std::mem::take(&mut self.sorted), ..compact };
+    }
+}
+
+fn head(buffer: &[u8], start: usize) -> [u32; 3] {
+    let (lengths, _) = buffer[start..start + HEAD_BYTES].as_chunks();
+    [lengths[0], lengths[1], lengths[2]].map(u32::from_ne_bytes)
+}
+
+fn key_at(buffer: &[u8], start: usize) -> &[u8] {
+    &buffer[start + HEAD_BYTES..][..head(buffer, start)[0] as usize]
+}
+
+fn row_at(buffer: &[u8], start: usize) -> (&[u8], Option<&[u8]>) {
+    let [key, _, value] = head(buffer, start);
+    let (key, rest) = buffer[start + HEAD_BYTES..].split_at(key as usize);
+    (key, (value != DELETED).then(|| &rest[..value as usize]))
+}
+
+fn end_of(buffer: &[u8], start: usize) -> usize {
+    let [key, room, _] = head(buffer, start);
+    start + HEAD_BYTES + key as usize + room as usize
+}
+
+fn set_value_length(buffer: &mut [u8], start: usize, length: u32) {
+    buffer[start + 8..start + HEAD_BYTES].copy_from_slice(&length.to_ne_bytes());
+}
+
+fn length_of(parts: &[&[u8]]) -> u32 {
+    let length = u32::try_from(parts.iter().map(|part| part.len()).sum::<usize>());
+    length.ok().filter(|length| *length < MOVED).expect("a key or value is below 4 GiB")
+}
+
+/// Puts a row at the end of the buffer, and gives its start.
+fn append(buffer: &mut Vec<u8>, key: &[u8], parts: Option<&[&[u8]]>) -> usize {
+    let (start, length) = (buffer.len(), parts.map(length_of));
+    let head = [length_of(&[key]), length.unwrap_or(0), length.unwrap_or(DELETED)];
+    buffer.extend_from_slice(head.map(u32::to_ne_bytes).as_flattened());
+    buffer.extend_from_slice(key);
+    parts.unwrap_or_default().iter().for_each(|part| buffer.extend_from_slice(part));
+    start
+}
+
+/// Replaces the value of a row; false when there is no room for it.
+fn overwrite(buffer: &mut [u8], start: usize, parts: Option<&[&[u8]]>) -> bool {
+    let ([key, room, _], length) = (head(buffer, start), parts.map(length_of));
+    if length.is_some_and(|length| length > room) {
+        return false;
+    }
+    set_value_length(buffer, start, length.unwrap_or(DELETED));
+    let mut at = start + HEAD_BYTES + key as usize;
+    for part in parts.unwrap_or_default() {
+        buffer[at..at + part.len()].copy_from_slice(part);
+        at += part.len();
+    }
+    true
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RowMap;
+    use std::collections::BTreeMap;
+    use std::ops::Bound;
+
+    /// Values shrink, grow and go at random. Ranges are only asked for in the second half.
+    #[test]
+    fn it_has_the_rows_of_a_plain_map() {
+        let (mut rows, mut map, mut seed) = (RowMap::default(), BTreeMap::new(), 1_u32);
+        for step in 0..4_000_u32 {
+            seed = seed.wrapping_mul(1_664_525).wrapping_add(1_013_904_223);
+            let key = vec![(seed >> 27) as u8; (seed >> 8) as usize % (2 + step as usize / 1_000)];
+            let value = (seed >> 12 & 7 > 0).then(|| vec![step as u8; (seed >> 16) as usize % (1 + step as usize / 9)]);
+            assert_eq!(rows.get(&key), map.get(&key).map(Option::as_deref));
+            rows.insert(&key, value.as_deref());
+            map.insert(key.clone(), value);
+            if step >= 2_000 {
+                let wanted = map.range(key.clone()..).map(|(key, value)| (&key[..], value.as_deref()));
+                assert!(rows.range(Bound::Included(&key)).eq(wanted), "at step {step}");
+            }
+        }
+        let all: BTreeMap<_, _> = rows.iter().map(|(key, value)| (key.to_vec(), value.map(<[u8]>::to_vec))).collect();
+        assert_eq!((rows.iter().count(), rows.len(), all), (map.len(), map.len(), map));
+    }
+
+    #[test]
+    fn a_row_that_keeps_growing_leaves_little_behind() {
+        let mut rows = RowMap::default();
+        for length in 0..1_000 {
+            rows.insert(b"list", Some(&vec![7; length]));
+        }
+        assert!(rows.memory_bytes() < 4_000, "{} bytes", rows.memory_bytes());
+    }
+}
