@@ -498,7 +498,7 @@ impl Client {
         }
     }
 
-    fn retry(&self) -> Retry {
+    pub(crate) fn retry(&self) -> Retry {
         Retry { begun: Instant::now(), pause: BACKOFF, timeout: self.inner.options.api_timeout }
     }
 }
@@ -515,7 +515,7 @@ fn leader_of(topic: &TopicMetadata, partition: i32) -> Result<i32, Error> {
 }
 
 /// How often something was tried, and until when it may be.
-struct Retry {
+pub(crate) struct Retry {
     begun: Instant,
     pause: Duration,
     timeout: Duration,
@@ -526,7 +526,7 @@ impl Retry {
     ///
     /// # Errors
     /// `error` itself when trying again cannot help, or that time is up.
-    async fn again(&mut self, what: &str, error: Error) -> Result<(), Error> {
+    pub(crate) async fn again(&mut self, what: &str, error: Error) -> Result<(), Error> {
         if !error.is_retriable() {
             return Err(error);
         }

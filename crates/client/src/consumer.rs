@@ -11,6 +11,7 @@ mod membership;
 mod offsets;
 mod quiet;
 mod records;
+mod streams_membership;
 
 use crate::client::{BACKOFF, Client, Lane, OwnLane};
 use crate::error::Error;
@@ -30,6 +31,7 @@ pub use records::PartitionRecords;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+pub use streams_membership::{StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant};
 

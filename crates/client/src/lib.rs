@@ -26,7 +26,8 @@ pub use admin::{
 pub use client::{Client, ClientOptions, Lane};
 pub use consumer::{
     Assignment, Assignor, Consumer, ConsumerOptions, GroupConsumer, GroupMetadata, GroupOptions, Isolation, Membership,
-    MembershipOptions, OutOfRange, PartitionRecords, Polled, Start, Subscription,
+    MembershipOptions, OutOfRange, PartitionRecords, Polled, Start, StreamsAssignment, StreamsMembership,
+    StreamsMembershipOptions, StreamsTask, Subscription,
 };
 pub use error::{Advertised, Error};
 pub use metadata::{BrokerNode, ClusterMetadata, PartitionMetadata, TopicMetadata};

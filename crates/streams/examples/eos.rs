@@ -4,7 +4,7 @@
 //! `cargo run --release --example eos -p streams -- BOOTSTRAP`
 
 use streams::topology::{Materialized, StreamsBuilder};
-use streams::{App, Error, Options};
+use streams::{App, Error, GroupProtocol, Options};
 
 fn eos(builder: &StreamsBuilder) {
     let data = builder.stream::<String, i32>("data");
@@ -25,7 +25,7 @@ fn eos(builder: &StreamsBuilder) {
 #[tokio::main(flavor = "current_thread")]
 async fn main() -> Result<(), Error> {
     let bootstrap = std::env::args().nth(1).ok_or_else(|| Error::Invalid("usage: eos BOOTSTRAP".to_owned()))?;
-    // The verdict wants one result for each record.
-    let options = Options { cache_entries_max: 0, ..Options::at(&bootstrap) };
+    // The verdict wants one result for each record, and asks for the application as a consumer group.
+    let options = Options { cache_entries_max: 0, group_protocol: GroupProtocol::Classic, ..Options::at(&bootstrap) };
     App::new("EosTest", eos, options)?.run().await
 }

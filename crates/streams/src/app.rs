@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::globals::Globals;
 use crate::handle::Handle;
 use crate::layout::Layout;
-use crate::options::{Options, StateOn};
+use crate::options::{GroupProtocol, Options, StateOn};
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
 use crate::threads::{on_own_threads, on_this_thread};
@@ -33,9 +33,13 @@ impl App {
     ///
     /// # Errors
     /// When the topology cannot run, or the options cannot work.
-    pub fn new(application: &str, define: impl FnOnce(&StreamsBuilder), options: Options) -> Result<App, Error> {
+    pub fn new(application: &str, define: impl FnOnce(&StreamsBuilder), mut options: Options) -> Result<App, Error> {
         options.check()?;
         let topology = Topology::build(application, define)?;
+        if options.group_protocol == GroupProtocol::Auto && options.has_group_configs() {
+            tracing::info!("{application} has a classic group, in which members set standbys and their session");
+            options.group_protocol = GroupProtocol::Classic;
+        }
         Ok(App { application: application.to_owned(), topology, options, handle: Handle::new() })
     }
 
@@ -75,7 +79,11 @@ impl App {
     ///
     /// # Errors
     /// As [`App::run`].
-    pub async fn run_beside_others(self, client: Client, stop: impl Future<Output = ()>) -> Result<(), Error> {
+    pub async fn run_beside_others(mut self, client: Client, stop: impl Future<Output = ()>) -> Result<(), Error> {
+        // Members of classic groups space their heartbeats out, so that a thousand of them cost next to nothing.
+        if self.options.group_protocol == GroupProtocol::Auto {
+            self.options.group_protocol = GroupProtocol::Classic;
+        }
         let run = async |shared, stopping| on_this_thread(shared, client.clone(), stopping).await;
         self.run_with(&client, stop, run).await
     }

@@ -52,8 +52,8 @@ impl Error {
     /// without it, or a broker did not answer in time.
     pub(crate) fn is_passing(&self) -> bool {
         use ErrorCode::{
-            IllegalGeneration, InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState,
-            OutOfOrderSequenceNumber, ProducerFenced, RebalanceInProgress, TransactionAbortable,
+            FencedMemberEpoch, IllegalGeneration, InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState,
+            OutOfOrderSequenceNumber, ProducerFenced, RebalanceInProgress, StaleMemberEpoch, TransactionAbortable,
             TransactionCoordinatorFenced, UnknownMemberId, UnknownProducerId,
         };
         let Error::Client(error) = self else { return false };
@@ -61,6 +61,7 @@ impl Error {
             error.code(),
             Some(
                 TransactionCoordinatorFenced
+                    | FencedMemberEpoch
                     | IllegalGeneration
                     | InvalidProducerEpoch
                     | InvalidProducerIdMapping
@@ -68,6 +69,7 @@ impl Error {
                     | OutOfOrderSequenceNumber
                     | ProducerFenced
                     | RebalanceInProgress
+                    | StaleMemberEpoch
                     | TransactionAbortable
                     | UnknownMemberId
                     | UnknownProducerId

@@ -35,6 +35,14 @@ pub(crate) struct InternalTopic {
     pub(crate) configs: BTreeMap<&'static str, String>,
 }
 
+impl InternalTopic {
+    /// Its configs, with those of the user over them.
+    pub(crate) fn configs_with(&self, given: &BTreeMap<String, String>) -> BTreeMap<String, String> {
+        let own = self.configs.iter().map(|(name, value)| ((*name).to_owned(), value.clone()));
+        own.chain(given.clone()).collect()
+    }
+}
+
 /// A topology on its topics. Topics are numbers, places in [`Topology::topics`].
 #[derive(Debug)]
 pub(crate) struct Layout {
@@ -91,6 +99,12 @@ impl Layout {
             |(subtopology, &count): (usize, &i32)| (0..count).map(move |partition| TaskId { subtopology, partition });
         let with_tasks = self.tasks.iter().enumerate().filter(|(id, _)| !self.subtopologies[*id].is_global);
         with_tasks.flat_map(of).collect()
+    }
+
+    /// Whether the topology has this task, and it has stores. A disk may have state of an older topology.
+    pub(crate) fn has_state(&self, task: TaskId) -> bool {
+        let has_stores = self.subtopologies.get(task.subtopology).is_some_and(|part| !part.stores.is_empty());
+        has_stores && task.partition < self.tasks[task.subtopology]
     }
 
     /// Refuses tasks that came with new partitions of a topic, and have no place for their state.

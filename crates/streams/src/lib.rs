@@ -36,7 +36,7 @@ pub use handle::Handle;
 pub use home::Home;
 pub use json::Json;
 pub use layout::TaskId;
-pub use options::{Guarantee, Options, StateOn};
+pub use options::{GroupProtocol, Guarantee, Options, StateOn};
 pub use reset::{internal_topics, reset};
 pub use table_copy::{Copied, TableCopy};
 pub use topology;

@@ -11,6 +11,8 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
+const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
+
 /// How often a record counts (`processing.guarantee`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Guarantee {
@@ -19,6 +21,20 @@ pub enum Guarantee {
     ExactlyOnce,
     /// Once, and again after a failure. Results are seen without waiting for a commit.
     AtLeastOnce,
+}
+
+/// The kind of group in which instances share their tasks (`group.protocol`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum GroupProtocol {
+    /// A streams group where that can be, else a classic one; the log says why. It is a classic one also when
+    /// [`Options::standbys`] or [`Options::session_timeout`] is set, since a streams group has these among its own
+    /// configs, and for an application that runs beside others.
+    #[default]
+    Auto,
+    /// A streams group (KIP-1071): the coordinator shares the tasks out.
+    Streams,
+    /// A consumer group of the classic protocol, which every Kafka has: one of the members shares the tasks out.
+    Classic,
 }
 
 /// Where the state of tasks stands.
@@ -38,6 +54,8 @@ pub struct Options {
     pub bootstrap: String,
     /// `processing.guarantee`.
     pub guarantee: Guarantee,
+    /// `group.protocol`.
+    pub group_protocol: GroupProtocol,
     /// `commit.interval.ms`: the least time between two commits. The first record after a rest is committed at once.
     pub commit_interval: Duration,
     /// `num.stream.threads`.
@@ -76,6 +94,7 @@ impl Default for Options {
         Options {
             bootstrap: "localhost:9092".to_owned(),
             guarantee: Guarantee::default(),
+            group_protocol: GroupProtocol::default(),
             commit_interval: Duration::from_millis(100),
             threads: 1,
             state_on: StateOn::default(),
@@ -84,7 +103,7 @@ impl Default for Options {
             replication_factor: None,
             topic_configs: BTreeMap::new(),
             start: None,
-            session_timeout: Duration::from_secs(45),
+            session_timeout: SESSION_TIMEOUT,
             cache_entries_max: 10_000,
             memory_bytes_max: memory::DEFAULT_BYTES,
             unreadable: Unreadable::default(),
@@ -133,7 +152,19 @@ impl Options {
             let (given, least) = (self.memory_bytes_max, memory::BYTES_MIN);
             return Err(Error::Invalid(format!("memory.max.bytes is {given}, and has to be at least {least}")));
         }
+        if self.group_protocol == GroupProtocol::Streams && self.has_group_configs() {
+            return Err(Error::Invalid(
+                "a streams group does not take num.standby.replicas and session.timeout.ms from its members: set \
+                 streams.num.standby.replicas and streams.session.timeout.ms of the group instead"
+                    .to_owned(),
+            ));
+        }
         Ok(())
+    }
+
+    /// Whether something is set that only the members of a classic group decide.
+    pub(crate) fn has_group_configs(&self) -> bool {
+        self.standbys > 0 || self.session_timeout != SESSION_TIMEOUT
     }
 
     pub(crate) fn memory(&self) -> Memory {
@@ -157,6 +188,13 @@ impl Options {
                     "exactly_once_v2" | "exactly_once" => Guarantee::ExactlyOnce,
                     "at_least_once" => Guarantee::AtLeastOnce,
                     _ => return Err(wrong("exactly_once_v2 or at_least_once")),
+                }
+            }
+            "group.protocol" => {
+                self.group_protocol = match &*value.to_lowercase() {
+                    "streams" => GroupProtocol::Streams,
+                    "classic" => GroupProtocol::Classic,
+                    _ => return Err(wrong("streams or classic")),
                 }
             }
             "commit.interval.ms" => self.commit_interval = Duration::from_millis(number()?),

@@ -39,15 +39,12 @@ pub(crate) async fn ensure(
 }
 
 async fn create(admin: &Admin, topic: &InternalTopic, options: &Options) -> Result<(Uuid, usize), Error> {
-    let mut configs: BTreeMap<String, String> =
-        topic.configs.iter().map(|(name, value)| ((*name).to_owned(), value.clone())).collect();
-    configs.extend(options.topic_configs.iter().map(|(name, value)| (name.clone(), value.clone())));
     let new = NewTopic {
         name: topic.name.to_string(),
         partitions: Some(topic.partitions),
         replication_factor: options.replication_factor,
         assignments: BTreeMap::new(),
-        configs,
+        configs: topic.configs_with(&options.topic_configs),
     };
     match admin.create_topic(&new, false).await {
         Ok(_) => {}

@@ -9,6 +9,7 @@ mod open;
 mod place;
 mod restore;
 mod standbys;
+mod streams_group;
 
 use crate::active_task::ActiveTask;
 use crate::assignor::{TaskAssignor, Told};
@@ -180,6 +181,13 @@ impl Worker {
         self.place.leave().await
     }
 
+    /// Takes a new producer with the thread's own id. This aborts its transaction, if one is open.
+    async fn renew_producer(&mut self) -> Result<(), Error> {
+        self.producer = self.shared.new_producer(&self.client, self.shared.thread_id(self.number)).await?;
+        (self.is_open, self.is_interrupted, self.place.is_alone_in_streams_group) = (false, false, false);
+        Ok(())
+    }
+
     fn forget_tasks(&mut self) {
         self.consumer.unassign_all();
         self.shared.running.lock().retain(|task| !self.tasks.contains_key(task));
@@ -192,10 +200,7 @@ impl Worker {
     /// Many applications rest beside each other: steps that need much room for a short time are boxed.
     async fn take_part(&mut self, stop: &mut watch::Receiver<bool>) -> Result<Left, Error> {
         if self.is_interrupted {
-            // This aborts the transaction, if one is open.
-            let id = self.shared.thread_id(self.number);
-            self.producer = Box::pin(self.shared.new_producer(&self.client, id)).await?;
-            (self.is_open, self.is_interrupted) = (false, false);
+            Box::pin(self.renew_producer()).await?;
         }
         let Some(share) = Box::pin(self.find_share(stop)).await? else { return Ok(Left::Stopped) };
         Box::pin(self.open(&share)).await?;

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use streams::topology::StreamsBuilder;
-use streams::{App, Error, Handle, Options};
+use streams::{App, Error, GroupProtocol, Handle, Options};
 use testing::Scratch;
 
 #[path = "../../../streams/examples/word_count.rs"]
@@ -22,6 +22,12 @@ const ALONE: [(&str, &str); 3] = [
     ("offsets.topic.replication.factor", "1"),
     ("transaction.state.log.replication.factor", "1"),
     ("transaction.state.log.min.isr", "1"),
+];
+/// Members of streams groups hear of changes soon.
+const QUICK: [(&str, &str); 3] = [
+    ("group.streams.min.heartbeat.interval.ms", "100"),
+    ("group.streams.heartbeat.interval.ms", "100"),
+    ("group.streams.assignment.interval.ms", "0"),
 ];
 const PARTITIONS: i32 = 2;
 const WORDS: [&str; 5] = ["to", "be", "or", "not", "question"];
@@ -53,7 +59,13 @@ async fn begin(name: &str, results: &str) -> (Cluster, Client) {
 
 /// The same, whose new groups let their first member wait for others.
 async fn begin_with(name: &str, results: &str, delay_ms: &'static str) -> (Cluster, Client) {
-    let configs = [&ALONE[..], &[("group.initial.rebalance.delay.ms", delay_ms)]].concat();
+    let delays =
+        [("group.initial.rebalance.delay.ms", delay_ms), ("group.streams.initial.rebalance.delay.ms", delay_ms)];
+    begin_of(name, results, &delays).await
+}
+
+async fn begin_of(name: &str, results: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Client) {
+    let configs = [&ALONE[..], &QUICK, configs].concat();
     let cluster = Cluster::start_with(name, 1, 1, &configs);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
@@ -110,6 +122,11 @@ fn each_up_to(times: i64) -> BTreeMap<String, Vec<i64>> {
 
 #[tokio::test]
 async fn a_record_counts_once_when_its_application_dies_and_when_its_state_is_lost() {
+    tokio::join!(die_and_lose_state(GroupProtocol::Streams), die_and_lose_state(GroupProtocol::Classic));
+}
+
+async fn die_and_lose_state(group_protocol: GroupProtocol) {
+    let options = |cluster: &Cluster, folder: &Path| Options { group_protocol, ..options(cluster, folder) };
     let (cluster, client) = begin("streams-once", "counts-of-words").await;
     let (first, second) = (Scratch::new("streams-state"), Scratch::new("streams-state"));
     write(&client, 100).await;
@@ -134,6 +151,11 @@ async fn a_record_counts_once_when_its_application_dies_and_when_its_state_is_lo
 /// Its first result came after the three seconds that a new group waits for members.
 #[tokio::test]
 async fn an_application_works_before_its_group_answers() {
+    tokio::join!(work_alone(GroupProtocol::Streams), work_alone(GroupProtocol::Classic));
+}
+
+async fn work_alone(group_protocol: GroupProtocol) {
+    let options = |cluster: &Cluster, folder: &Path| Options { group_protocol, ..options(cluster, folder) };
     let (cluster, client) = begin_with("streams-alone", "counts-of-words", "3600000").await;
     let folder = Scratch::new("streams-state");
     for times in [10, 20] {
@@ -144,13 +166,18 @@ async fn an_application_works_before_its_group_answers() {
         app.run_until(all).await.expect("a clean stop");
         assert_eq!(told, each_up_to(times as i64));
     }
-    // It has left the group, which has never answered it.
+    // It has left the group, which has never given it tasks.
     let group = Admin::new(client).describe_group("words", false).await.expect("it waits for members");
     assert_eq!(group.members, []);
 }
 
 #[tokio::test]
 async fn records_count_once_when_others_join_one_that_works_alone() {
+    tokio::join!(join_one_that_is_alone(GroupProtocol::Streams), join_one_that_is_alone(GroupProtocol::Classic));
+}
+
+async fn join_one_that_is_alone(group_protocol: GroupProtocol) {
+    let options = |cluster: &Cluster, folder: &Path| Options { group_protocol, ..options(cluster, folder) };
     let (cluster, client) = begin_with("streams-joined", "counts-of-words", "2000").await;
     let folders = [Scratch::new("streams-state"), Scratch::new("streams-state")];
     let start = |folder| App::new("words", count_words(usize::MAX), options(&cluster, folder)).expect("a topology");
@@ -307,4 +334,69 @@ async fn a_panic_in_one_thread_ends_the_application() {
     let app = App::new("words", count_words(0), Options { threads: 2, ..options(&cluster, &folder) });
     let died = tokio::time::timeout(PATIENCE, app.expect("a topology").run_until(std::future::pending())).await;
     assert!(matches!(&died, Ok(Err(Error::State(why))) if why.contains("panicked")), "{died:?}");
+}
+
+/// Whether the group is of this type, and each of so many members has partitions.
+async fn is_shared(client: &Client, kind: &str, members: usize) -> bool {
+    let Ok(group) = Admin::new(client.clone()).describe_group("words", false).await else { return false };
+    let at_work = group.members.iter().filter(|member| member.assignment.as_ref().is_some_and(|has| !has.is_empty()));
+    group.group_type == kind && at_work.count() == members
+}
+
+/// Runs one instance, and then one with the default protocol beside it, until both work in a group of this type.
+async fn share_work(cluster: &Cluster, client: &Client, first: GroupProtocol, kind: &str, before: usize) {
+    let folders = [Scratch::new("streams-state"), Scratch::new("streams-state")];
+    let start = |group_protocol, folder| {
+        let options = Options { group_protocol, ..options(cluster, folder) };
+        App::new("words", count_words(usize::MAX), options).expect("a topology")
+    };
+    let work = async |members: usize| {
+        write(client, 5).await;
+        until("the tasks are shared", async || is_shared(client, kind, members).await).await;
+        write(client, 5).await;
+        let times = before + 10 * members;
+        assert_eq!(counts(client, "counts-of-words", WORDS.len() * times).await, each_up_to(times as i64));
+    };
+    let story = async {
+        work(1).await;
+        start(GroupProtocol::Auto, &folders[1]).run_until(work(2)).await.expect("a clean stop");
+    };
+    start(first, &folders[0]).run_until(story).await.expect("a clean stop");
+}
+
+#[tokio::test]
+async fn a_group_stays_classic_while_it_has_such_members_and_then_becomes_a_streams_group() {
+    let (cluster, client) = begin("streams-kinds", "counts-of-words").await;
+    share_work(&cluster, &client, GroupProtocol::Classic, "classic", 0).await;
+    share_work(&cluster, &client, GroupProtocol::Auto, "streams", 20).await;
+}
+
+#[tokio::test]
+async fn a_broker_without_streams_groups_gets_a_classic_one_unless_that_is_ruled_out() {
+    let configs = [("group.initial.rebalance.delay.ms", "0"), ("group.coordinator.rebalance.protocols", "classic")];
+    let (cluster, client) = begin_of("streams-none", "counts-of-words", &configs).await;
+    let folder = Scratch::new("streams-state");
+    let start = |group_protocol| {
+        let options = Options { group_protocol, ..options(&cluster, &folder) };
+        App::new("words", count_words(usize::MAX), options).expect("a topology")
+    };
+    let refused = start(GroupProtocol::Streams).run_until(std::future::pending()).await.expect_err("there are none");
+    assert!(refused.to_string().contains("leave group.protocol out"), "{refused}");
+    let works = until("it has tasks", async || is_shared(&client, "classic", 1).await);
+    start(GroupProtocol::Auto).run_until(works).await.expect("a clean stop");
+}
+
+#[tokio::test]
+async fn a_process_that_died_comes_back_with_another_topology() {
+    let (cluster, client) = begin("streams-changed", "words").await;
+    let folder = Scratch::new("streams-state");
+    let options = Options { group_protocol: GroupProtocol::Streams, ..options(&cluster, &folder) };
+    write(&client, 1).await;
+    let dies =
+        |builder: &StreamsBuilder| builder.stream::<String, String>("lines").for_each(|_, _| panic!("as planned"));
+    let app = App::new("words", dies, options.clone()).expect("a topology");
+    app.run_until(std::future::pending()).await.expect_err("it dies");
+    let app = App::new("words", word_count::word_count, options).expect("a topology");
+    let all = async { assert_eq!(counts(&client, "words", WORDS.len()).await, each_up_to(1)) };
+    app.run_until(all).await.expect("a clean stop");
 }

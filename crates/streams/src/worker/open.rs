@@ -25,11 +25,16 @@ impl Worker {
     pub(super) async fn open(&mut self, share: &Share) -> Result<(), Error> {
         let (tasks, standbys) = match share {
             Share::All => (self.shared.layout.all_tasks(), BTreeSet::new()),
+            Share::Tasks { active, standbys } => {
+                self.end_alone().await?;
+                (active.clone(), standbys.clone())
+            }
             Share::Assigned(assigned) => {
                 self.end_alone().await?;
                 (self.assigned_tasks(assigned)?, assignor::standbys(&assigned.user_data))
             }
         };
+        self.shared.layout.check_grown(&self.shared.topology, &tasks)?;
         // Waits for transactions that others have left: only then is it known how far the tasks are.
         let admin = Admin::new(self.client.clone());
         let committed = admin.group_offsets(&self.shared.application, self.shared.options.isolation()).await?;
@@ -62,7 +67,6 @@ impl Worker {
             let subtopology = *reader.ok_or_else(|| other_topology(&self.shared.application, topic))?;
             tasks.extend(partitions.iter().map(|&partition| TaskId { subtopology, partition }));
         }
-        layout.check_grown(&self.shared.topology, &tasks)?;
         Ok(tasks)
     }
 

@@ -1,4 +1,4 @@
-//! A thread's place in the group of its application.
+//! A thread's place in the group of its application: a streams group, or else a classic one.
 //!
 //! A group without members lets the first one wait for others, mostly for 3 seconds
 //! (`group.initial.rebalance.delay.ms`). A thread that finds nobody else there works on all tasks meanwhile:
@@ -15,13 +15,17 @@
 //! ```
 //!
 //! The id keeps it exact: once another thread has taken it, this one cannot commit any more, however late it hears of
-//! the group.
+//! the group. A streams group answers at once, with no tasks; there the thread works alone until its epoch changes.
 
 use super::{OTHERS_SESSION_LOOK, OTHERS_SESSION_MAX, REBALANCE_TIMEOUT, Shared, Worker, stopped};
 use crate::error::Error;
-use crate::options::Guarantee;
+use crate::layout::TaskId;
+use crate::options::{GroupProtocol, Guarantee};
 use base::ErrorCode;
-use client::{Admin, Assignment, Client, GroupMetadata, Membership, MembershipOptions, Producer};
+use client::{
+    Admin, Assignment, Client, GroupMember, GroupMetadata, Membership, MembershipOptions, Producer, StreamsMembership,
+};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::{Notify, watch};
@@ -38,17 +42,25 @@ const NEVER: Duration = Duration::from_secs(24 * 60 * 60);
 pub(super) enum Share {
     /// All of them.
     All,
-    /// The tasks that the group has given to it.
+    /// The tasks that a streams group has given to it, and those whose state it is to keep a copy of.
+    Tasks { active: BTreeSet<TaskId>, standbys: BTreeSet<TaskId> },
+    /// The partitions that a classic group has given to it.
     Assigned(Assignment),
 }
 
 /// The place of a thread.
 pub(super) struct Place {
+    /// Set while it is in a streams group; the next two fields mean nothing then.
+    pub(super) streams: Option<Box<StreamsMembership>>,
     membership: Membership,
     /// Set while it has no other members to wait for, and joins beside its work.
     alone: Option<Alone>,
     /// Whether it has not looked for others yet.
-    is_new: bool,
+    pub(super) is_new: bool,
+    /// Whether it has the producer of those that are alone, in a streams group.
+    pub(super) is_alone_in_streams_group: bool,
+    /// Whether it has settled for a classic group.
+    is_classic: bool,
 }
 
 impl Shared {
@@ -70,14 +82,21 @@ impl Shared {
     }
 
     /// Whether the thread with this number is the group's only member; its producer then.
+    pub(super) async fn producer_if_alone(&self, client: &Client, number: usize) -> Option<Producer> {
+        self.find_alone(client, number).await.unwrap_or_else(|error| {
+            tracing::debug!(%error, "thread {number} waits for its group");
+            None
+        })
+    }
+
     async fn find_alone(&self, client: &Client, number: usize) -> Result<Option<Producer>, Error> {
         let producer = self.new_producer(client, self.alone_id()).await?;
         let (admin, own) = (Admin::new(client.clone()), self.thread_id(number));
         for _ in 0..LOOKS {
             match admin.describe_group(&self.application, false).await {
                 Ok(group) if !group.members.is_empty() => {
-                    let is_own = group.members.iter().all(|member| member.instance_id.as_deref() == Some(&*own));
-                    return Ok(is_own.then_some(producer));
+                    let is_own = |member: &GroupMember| *member.instance_id.as_ref().unwrap_or(&member.id) == own;
+                    return Ok(group.members.iter().all(is_own).then_some(producer));
                 }
                 Err(error) if error.code() != Some(ErrorCode::GroupIdNotFound) => return Err(error.into()),
                 _ => tokio::time::sleep(LOOK_PAUSE).await,
@@ -91,11 +110,21 @@ impl Place {
     pub(super) fn new(shared: &Shared, client: &Client, number: usize) -> Result<Place, Error> {
         // The threads of one process share its stores, so none of them begins before the others.
         let is_new = shared.options.guarantee == Guarantee::ExactlyOnce && shared.options.threads <= 1;
-        Ok(Place { membership: shared.membership(client, number)?, alone: None, is_new })
+        Ok(Place {
+            streams: None,
+            membership: shared.membership(client, number)?,
+            alone: None,
+            is_new,
+            is_alone_in_streams_group: false,
+            is_classic: shared.options.group_protocol == GroupProtocol::Classic,
+        })
     }
 
     /// The member as commits name it.
     pub(super) fn metadata(&self, shared: &Shared) -> GroupMetadata {
+        if let Some(streams) = &self.streams {
+            return streams.metadata();
+        }
         match &self.alone {
             Some(_) => GroupMetadata::without_members(&shared.application),
             None => self.membership.metadata(),
@@ -104,6 +133,9 @@ impl Place {
 
     /// When [`Place::is_kept`] is to be asked next.
     pub(super) fn heartbeat_at(&self) -> Instant {
+        if let Some(streams) = &self.streams {
+            return streams.heartbeat_at();
+        }
         match &self.alone {
             Some(alone) if *alone.is_answered.borrow() => alone.begun,
             Some(_) => Instant::now() + NEVER,
@@ -113,6 +145,9 @@ impl Place {
 
     /// Returns at `wake`, or when a heartbeat may be due before it.
     pub(super) async fn rest_until(&self, wake: Instant) {
+        if let Some(streams) = &self.streams {
+            return tokio::time::sleep_until(wake.min(streams.heartbeat_at())).await;
+        }
         match &self.alone {
             Some(alone) => {
                 tokio::select! {
@@ -126,6 +161,9 @@ impl Place {
 
     /// Whether it still has its tasks: tells the group that it lives.
     pub(super) async fn is_kept(&mut self) -> Result<bool, Error> {
+        if let Some(streams) = &mut self.streams {
+            return Ok(streams.heartbeat().await?);
+        }
         match &self.alone {
             Some(alone) => Ok(!*alone.is_answered.borrow()),
             None => Ok(self.membership.heartbeat().await?),
@@ -134,6 +172,9 @@ impl Place {
 
     /// Leaves the group, so that others need not wait for the end of its session.
     pub(super) async fn leave(self) -> Result<(), Error> {
+        if let Some(mut streams) = self.streams {
+            return Ok(streams.leave().await?);
+        }
         match self.alone {
             Some(alone) => {
                 alone.leave().await;
@@ -147,15 +188,29 @@ impl Place {
 impl Worker {
     /// Finds out which tasks the thread has now; `None` when the application stops.
     pub(super) async fn find_share(&mut self, stop: &mut watch::Receiver<bool>) -> Result<Option<Share>, Error> {
+        if !self.place.is_classic {
+            let share = tokio::select! {
+                share = self.join_streams_group() => share?,
+                () = stopped(stop) => return Ok(None),
+            };
+            if share.is_some() {
+                return Ok(share);
+            }
+            if self.place.is_alone_in_streams_group {
+                self.renew_producer().await?;
+            }
+            self.place.is_classic = true;
+        }
+        self.find_classic_share(stop).await
+    }
+
+    async fn find_classic_share(&mut self, stop: &mut watch::Receiver<bool>) -> Result<Option<Share>, Error> {
         if std::mem::take(&mut self.place.is_new) {
             let alone = self.place.alone.insert(Alone::begin(self.shared.membership(&self.client, self.number)?));
             let producer = tokio::select! {
                 biased;
                 () = alone.answer() => None,
-                found = self.shared.find_alone(&self.client, self.number) => found.unwrap_or_else(|error| {
-                    tracing::debug!(%error, "thread {} waits for its group", self.number);
-                    None
-                }),
+                found = self.shared.producer_if_alone(&self.client, self.number) => found,
                 () = stopped(stop) => return Ok(None),
             };
             if let Some(producer) = producer {
@@ -172,8 +227,7 @@ impl Worker {
         if let Some(alone) = self.place.alone.take() {
             let (membership, joined) = alone.finish().await?;
             self.place.membership = membership;
-            self.producer = self.shared.new_producer(&self.client, self.shared.thread_id(self.number)).await?;
-            self.is_open = false;
+            self.renew_producer().await?;
             match joined {
                 Err(error) if error.code() == Some(ErrorCode::InconsistentGroupProtocol) => {}
                 joined => return Ok(Some(Share::Assigned(joined?))),
@@ -181,14 +235,14 @@ impl Worker {
         }
         self.place.membership.set_assignor(self.shared.assignor()?);
         tokio::select! {
-            assigned = self.join() => Ok(Some(Share::Assigned(assigned?))),
+            share = self.join() => share.map(Some),
             () = stopped(stop) => Ok(None),
         }
     }
 
-    /// Joins the group. An application of Kafka Streams that was stopped does not leave it, and its session has to end
-    /// first.
-    async fn join(&mut self) -> Result<Assignment, Error> {
+    /// Joins the classic group, or the streams group that other instances have made of it meanwhile. An application of
+    /// Kafka Streams that was stopped does not leave its group, and its session has to end first.
+    async fn join(&mut self) -> Result<Share, Error> {
         let begun = Instant::now();
         loop {
             match self.place.membership.join().await {
@@ -197,13 +251,20 @@ impl Worker {
                     if begun.elapsed() > OTHERS_SESSION_MAX {
                         return Err(Error::Invalid(format!(
                             "group {group} has members of another kind, such as instances of a Kafka Streams \
-                             application: stop them first"
+                             application, or instances with another topology or group.protocol: stop them first"
                         )));
                     }
                     tracing::info!("group {group} has members of another kind, whose sessions have to end");
                     tokio::time::sleep(OTHERS_SESSION_LOOK).await;
+                    if self.shared.options.group_protocol == GroupProtocol::Auto {
+                        self.place.is_classic = false;
+                        match self.join_streams_group().await? {
+                            Some(share) => return Ok(share),
+                            None => self.place.is_classic = true,
+                        }
+                    }
                 }
-                joined => return Ok(joined?),
+                joined => return Ok(Share::Assigned(joined?)),
             }
         }
     }

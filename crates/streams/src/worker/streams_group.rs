@@ -1,0 +1,195 @@
+//! A thread's place in a streams group (KIP-1071), where the coordinator shares the tasks out.
+//!
+//! The member id names the thread and its process. So a process that was killed is the same member when it begins
+//! again, and has its tasks at once.
+
+use super::place::Share;
+use super::{REBALANCE_TIMEOUT, Shared, Worker};
+use crate::error::Error;
+use crate::layout::{Layout, TaskId};
+use crate::options::{GroupProtocol, Options};
+use base::ErrorCode;
+use client::{StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask};
+use protocol::messages::streams_group_heartbeat_request as wire;
+use std::borrow::Cow;
+use std::collections::{BTreeMap, BTreeSet};
+use topology::{Subtopology, Topology};
+
+impl Worker {
+    /// The thread's tasks in a streams group; `None` where it has to be in a classic group instead.
+    pub(super) async fn join_streams_group(&mut self) -> Result<Option<Share>, Error> {
+        let assigned = match self.ask_for_tasks().await {
+            Err(Error::Client(error)) if is_refused(&error) => return self.do_without_streams_group(&error),
+            assigned => assigned?,
+        };
+        let is_delayed = self.place.streams.as_ref().is_some_and(|member| member.is_delayed());
+        if std::mem::take(&mut self.place.is_new)
+            && is_delayed
+            && let Some(producer) = self.shared.producer_if_alone(&self.client, self.number).await
+        {
+            (self.producer, self.place.is_alone_in_streams_group) = (producer, true);
+            return Ok(Some(Share::All));
+        }
+        if self.place.is_alone_in_streams_group {
+            self.renew_producer().await?;
+        }
+        let copies = assigned.standby.union(&assigned.warmup);
+        Ok(Some(Share::Tasks { active: self.task_ids(assigned.active.iter())?, standbys: self.task_ids(copies)? }))
+    }
+
+    async fn ask_for_tasks(&mut self) -> Result<StreamsAssignment, Error> {
+        let named = |(task, offset): (TaskId, i64)| ((task.subtopology.to_string(), task.partition), offset);
+        let stored = self.shared.stores.stored()?.into_iter().filter(|(task, _)| self.shared.layout.has_state(*task));
+        let stored: BTreeMap<StreamsTask, i64> = stored.map(named).collect();
+        let new = || Box::new(StreamsMembership::new(self.client.clone(), self.shared.member_options(self.number)));
+        let member = self.place.streams.get_or_insert_with(new);
+        match member.join(&stored).await {
+            // The member with the other topology may be this very one, from before it was killed.
+            Err(error) if error.code() == Some(ErrorCode::InvalidRequest) => {
+                member.leave().await?;
+                Ok(member.join(&stored).await?)
+            }
+            joined => Ok(joined?),
+        }
+    }
+
+    fn do_without_streams_group(&mut self, refusal: &client::Error) -> Result<Option<Share>, Error> {
+        self.place.streams = None;
+        if self.shared.options.group_protocol == GroupProtocol::Streams {
+            return Err(Error::Invalid(format!(
+                "{refusal}; a streams group needs Kafka 4.2 or later, and members with one topology: stop the other \
+                 instances, or leave group.protocol out"
+            )));
+        }
+        tracing::info!("thread {} tries a classic group: {refusal}", self.number);
+        Ok(None)
+    }
+
+    fn task_ids<'t>(&self, tasks: impl Iterator<Item = &'t StreamsTask>) -> Result<BTreeSet<TaskId>, Error> {
+        let known = |(name, partition): &StreamsTask| {
+            let subtopology = name.parse().ok().filter(|id| *id < self.shared.layout.subtopologies.len());
+            let unknown = || {
+                let group = &self.shared.application;
+                Error::Invalid(format!("group {group} has a sub-topology {name}, and this topology has none: reset it"))
+            };
+            Ok(TaskId { subtopology: subtopology.ok_or_else(unknown)?, partition: *partition })
+        };
+        tasks.map(known).collect()
+    }
+}
+
+/// Whether the broker has no streams groups, or this group cannot be one with this member in it.
+fn is_refused(error: &client::Error) -> bool {
+    use ErrorCode::{GroupIdNotFound, InvalidRequest, StreamsInvalidTopology, UnsupportedVersion};
+    error.is_unsupported()
+        || matches!(error.code(), Some(UnsupportedVersion | GroupIdNotFound | InvalidRequest | StreamsInvalidTopology))
+}
+
+impl Shared {
+    fn member_options(&self, number: usize) -> StreamsMembershipOptions {
+        StreamsMembershipOptions {
+            group: self.application.clone(),
+            member: self.thread_id(number),
+            process: self.folder.process().to_string(),
+            topology: Described { topology: &self.topology, layout: &self.layout, options: &self.options }.topology(),
+            rebalance_timeout: REBALANCE_TIMEOUT,
+        }
+    }
+}
+
+/// A topology as the coordinator is told it. Kafka refuses a member whose topology differs from the group's in any
+/// way, so this is the form and the order of Kafka Streams.
+struct Described<'a> {
+    topology: &'a Topology,
+    layout: &'a Layout,
+    options: &'a Options,
+}
+
+impl Described<'_> {
+    fn topology(&self) -> wire::Topology<'static> {
+        let with_tasks = self.layout.subtopologies.iter().enumerate().filter(|(_, part)| !part.is_global);
+        let subtopologies = with_tasks.map(|(id, part)| self.subtopology(id, part)).collect();
+        wire::Topology { epoch: 0, subtopologies, ..wire::Topology::default() }
+    }
+
+    fn subtopology(&self, id: usize, part: &Subtopology) -> wire::Subtopology<'static> {
+        let (ours, given): (Vec<usize>, Vec<usize>) =
+            self.by_name(part.sources.iter().copied()).partition(|&topic| self.topology.is_internal(topic));
+        let sinks = self.by_name(part.sinks.iter().copied()).filter(|&topic| self.topology.is_internal(topic));
+        let changelogs = self.by_name(part.stores.iter().map(|store| store.changelog));
+        let copartitioned = |together: &Vec<usize>| wire::CopartitionGroup {
+            source_topics: indexes(&given, together),
+            repartition_source_topics: indexes(&ours, together),
+            ..wire::CopartitionGroup::default()
+        };
+        wire::Subtopology {
+            subtopology_id: Cow::Owned(id.to_string()),
+            source_topics: given.iter().map(|&topic| self.name(topic)).collect(),
+            state_changelog_topics: changelogs.map(|topic| self.internal(topic)).collect(),
+            repartition_sink_topics: sinks.map(|topic| self.name(topic)).collect(),
+            repartition_source_topics: ours.iter().map(|&topic| self.internal(topic)).collect(),
+            copartition_groups: part.copartitioned.iter().map(copartitioned).collect(),
+            ..wire::Subtopology::default()
+        }
+    }
+
+    /// The number of partitions is left to the coordinator, which checks it against the topics that are there.
+    fn internal(&self, topic: usize) -> wire::TopicInfo<'static> {
+        let name = self.name(topic);
+        let made = self.layout.internal.iter().find(|made| *made.name == *name);
+        let configs = made.expect("the layout has each internal topic").configs_with(&self.options.topic_configs);
+        let config = |(key, value): (String, String)| wire::KeyValue {
+            key: Cow::Owned(key),
+            value: Cow::Owned(value),
+            ..wire::KeyValue::default()
+        };
+        wire::TopicInfo {
+            name,
+            partitions: 0,
+            replication_factor: self.options.replication_factor.unwrap_or(-1),
+            topic_configs: configs.into_iter().map(config).collect(),
+            ..wire::TopicInfo::default()
+        }
+    }
+
+    fn name(&self, topic: usize) -> Cow<'static, str> {
+        Cow::Owned(self.topology.topics()[topic].to_string())
+    }
+
+    fn by_name(&self, topics: impl Iterator<Item = usize>) -> impl Iterator<Item = usize> {
+        topics.map(|topic| (self.name(topic), topic)).collect::<BTreeMap<_, _>>().into_values()
+    }
+}
+
+/// Where the topics of `wanted` stand in `topics`.
+fn indexes(topics: &[usize], wanted: &[usize]) -> Vec<i16> {
+    (0..).zip(topics).filter(|(_, topic)| wanted.contains(topic)).map(|(index, _)| index).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Described, Layout, Options, Topology};
+
+    #[test]
+    fn a_join_after_a_new_key_is_told_with_its_topics_and_which_of_them_go_together() {
+        let topology = Topology::build("app", |builder| {
+            let rows = builder.table_in::<String, String>("rows", "kept");
+            let events = builder.stream::<String, String>("events").select_key(|_, value| value.clone());
+            events.join_table(&rows, |event, row| format!("{event}{row}")).to("out");
+        });
+        let topology = topology.expect("a sound topology");
+        let layout = Layout::new(&topology, |_| Some(2)).expect("its topics fit");
+        let told = Described { topology: &topology, layout: &layout, options: &Options::default() }.topology();
+        let [join, select] = &told.subtopologies[..] else { panic!("{told:?}") };
+        assert_eq!((&*join.source_topics[0], &*select.source_topics[0]), ("rows", "events"));
+        assert_eq!(select.repartition_sink_topics, [join.repartition_source_topics[0].name.clone()]);
+        let (together, changelog) = (&join.copartition_groups[0], &join.state_changelog_topics[0]);
+        assert_eq!((&together.source_topics[..], &together.repartition_source_topics[..]), (&[0][..], &[0][..]));
+        assert_eq!(
+            (&*changelog.name, changelog.partitions, changelog.replication_factor),
+            ("app-kept-changelog", 0, -1)
+        );
+        let configs: Vec<_> = changelog.topic_configs.iter().map(|config| (&*config.key, &*config.value)).collect();
+        assert_eq!(configs, [("cleanup.policy", "compact"), ("message.timestamp.type", "CreateTime")]);
+    }
+}
