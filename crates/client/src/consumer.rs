@@ -145,6 +145,8 @@ pub struct Consumer {
     assigned: BTreeMap<Key, Assigned>,
     in_flight: JoinSet<Fetched>,
     busy_nodes: BTreeSet<i32>,
+    /// How many answers of each broker may have had no room for the last partitions.
+    full_answers: BTreeMap<i32, usize>,
     /// Brokers whose last answer had no records.
     quiet_nodes: BTreeSet<i32>,
     /// The waits at brokers that are quiet. One that is dropped ends, and its broker is asked again.
@@ -168,6 +170,7 @@ impl Consumer {
             assigned,
             in_flight,
             busy_nodes,
+            full_answers: BTreeMap::new(),
             quiet_nodes,
             waits: BTreeMap::new(),
             generations: 0,
@@ -330,7 +333,8 @@ impl Consumer {
             });
             return;
         }
-        let (topics, ids) = fetch_topics(&self.client, &positions, self.options.partition_bytes);
+        let (mut topics, ids) = fetch_topics(&self.client, &positions, self.options.partition_bytes);
+        rotate(&mut topics, self.full_answers.get(&node).copied().unwrap_or(0));
         let wait = self.options.max_wait;
         let request = fetch_request(&self.options, topics, wait);
         let (client, lane) = (self.client.clone(), *self.lane);
@@ -376,6 +380,9 @@ impl Consumer {
             }
             Err(error) => return Err(error),
         };
+        if frame.body().len() >= self.options.max_bytes.unsigned_abs() as usize / 2 {
+            *self.full_answers.entry(fetched.node).or_default() += 1;
+        }
         let response = frame.decode()?;
         if response.error_code != 0 {
             let error = Error::broker(format!("cannot fetch from node {}", fetched.node), response.error_code, None);
@@ -496,6 +503,17 @@ fn fetch_topics(
         }
     }
     (topics, ids)
+}
+
+/// Puts another partition first at each turn. A broker fills its answer in the order of the request, so the last
+/// partitions would get nothing for as long as the first ones have records (KIP-74).
+fn rotate(topics: &mut [FetchTopic<'_>], turn: usize) {
+    let count = topics.len().max(1);
+    topics.rotate_left(turn % count);
+    for FetchTopic { partitions, .. } in topics {
+        let first = turn / count % partitions.len();
+        partitions.rotate_left(first);
+    }
 }
 
 fn fetch_request(options: &ConsumerOptions, topics: Vec<FetchTopic<'static>>, wait: Duration) -> FetchRequest<'static> {

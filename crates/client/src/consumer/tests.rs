@@ -226,3 +226,18 @@ async fn quiet_consumers_wait_together() {
     )
     .await;
 }
+
+#[test]
+fn each_partition_comes_first_in_some_fetch() {
+    let topic = |(name, count): (&'static str, i32)| FetchTopic {
+        topic: name.into(),
+        partitions: (0..count).map(|partition| FetchPartition { partition, ..FetchPartition::default() }).collect(),
+        ..FetchTopic::default()
+    };
+    let first = |turn| {
+        let mut topics = [("a", 2), ("b", 3)].map(topic);
+        rotate(&mut topics, turn);
+        format!("{}-{}", topics[0].topic, topics[0].partitions[0].partition)
+    };
+    assert_eq!((0..6).map(first).collect::<Vec<_>>(), ["a-0", "b-0", "a-1", "b-1", "a-0", "b-2"]);
+}
