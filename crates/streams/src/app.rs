@@ -5,6 +5,7 @@ use crate::globals::Globals;
 use crate::handle::Handle;
 use crate::layout::Layout;
 use crate::options::{GroupProtocol, Options, StateOn};
+use crate::patterns::Patterns;
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
 use crate::threads::{on_own_threads, on_this_thread};
@@ -36,10 +37,7 @@ impl App {
     pub fn new(application: &str, define: impl FnOnce(&StreamsBuilder), mut options: Options) -> Result<App, Error> {
         options.check()?;
         let topology = Topology::build(application, define)?;
-        if options.group_protocol == GroupProtocol::Auto && options.has_group_configs() {
-            tracing::info!("{application} has a classic group, in which members set standbys and their session");
-            options.group_protocol = GroupProtocol::Classic;
-        }
+        options.group_protocol = options.group_protocol_for(&topology)?;
         Ok(App { application: application.to_owned(), topology, options, handle: Handle::new() })
     }
 
@@ -88,66 +86,83 @@ impl App {
         self.run_with(&client, stop, run).await
     }
 
-    /// Makes what is missing, and has `run` work until its second argument turns true.
+    /// Has `run` work until its second argument turns true, and again whenever other topics match the patterns.
     async fn run_with(
         &self,
         client: &Client,
         stop: impl Future<Output = ()>,
         run: impl AsyncFn(Arc<Shared>, watch::Sender<bool>) -> Result<(), Error>,
     ) -> Result<(), Error> {
-        let mut stop = pin!(stop);
-        // Boxed, since it ends before the work begins, which may rest for long.
-        let shared = tokio::select! {
-            biased;
-            shared = Box::pin(self.prepare(client)) => Arc::new(shared?),
-            () = &mut stop => return Ok(()),
-        };
-        self.handle.begin(&shared);
-        let stopping = watch::Sender::new(false);
-        let mut work = pin!(run(shared, stopping.clone()));
-        tokio::select! {
-            end = &mut work => return end,
-            () = &mut stop => stopping.send_replace(true),
-        };
-        work.await
+        let App { application, topology, options, handle } = self;
+        let (patterns, state, mut stop) =
+            (Patterns { application, topology, options, client }, self.open_state()?, pin!(stop));
+        loop {
+            // Boxed, since it ends before the work begins, which may rest for long.
+            let shared = tokio::select! {
+                biased;
+                shared = Box::pin(self.prepare(&patterns, &state)) => Arc::new(shared?),
+                () = &mut stop => return Ok(()),
+            };
+            handle.begin(&shared);
+            let (running, stopping) = (shared.topology.clone(), watch::Sender::new(false));
+            let mut work = pin!(run(shared, stopping.clone()));
+            let is_last = tokio::select! {
+                end = &mut work => return end,
+                () = &mut stop => true,
+                () = patterns.changed(&running) => false,
+            };
+            stopping.send_replace(true);
+            work.await?;
+            if is_last {
+                return Ok(());
+            }
+            // A handle may keep the old stores open for a moment, and they must have nothing left to write.
+            state.stores.write_out();
+        }
     }
 
-    /// Makes the topics that are missing, and opens the state.
-    async fn prepare(&self, client: &Client) -> Result<Shared, Error> {
-        let App { application, topology, options, handle } = self;
-        let topics: Vec<&str> = topology.topics().iter().map(|topic| &**topic).collect();
+    /// Makes the topics that are missing.
+    async fn prepare(&self, patterns: &Patterns<'_>, state: &State) -> Result<Shared, Error> {
+        let (topology, client, options) = (patterns.resolve().await?, patterns.client, &self.options);
+        let is_topic = |place: &usize| topology.patterns().all(|pattern| pattern != *place);
+        let topics: Vec<&str> =
+            (0..topology.topics().len()).filter(is_topic).map(|at| &*topology.topics()[at]).collect();
         let known = client.refresh_topics(&topics).await?;
-        let layout = Layout::new(topology, |topic| {
+        let layout = Layout::new(&topology, |topic| {
             known.topics.get(topic).and_then(|topic| i32::try_from(topic.partitions.len()).ok())
         })?;
-        let internal = topics::ensure(&Admin::new(client.clone()), &known, &layout.internal, options).await?;
-        let (folder, stores) = self.open_state()?;
         Ok(Shared {
-            application: application.clone(),
-            topology: topology.clone(),
-            globals: Globals::open(client, topology, &layout, &stores, options.isolation()).await?,
+            application: self.application.clone(),
+            internal: topics::ensure(&Admin::new(client.clone()), &known, &layout.internal, options).await?,
+            globals: Globals::open(client, &topology, &layout, &state.stores, options.isolation()).await?,
+            topology,
             layout,
             options: options.clone(),
-            stores,
-            internal,
+            stores: state.stores.clone(),
             running: Mutex::default(),
             restored: AtomicU64::new(0),
-            is_paused: handle.is_paused(),
-            folder,
+            is_paused: self.handle.is_paused(),
+            folder: state.folder.clone(),
         })
     }
 
-    fn open_state(&self) -> Result<(Arc<StateDir>, Stores), Error> {
+    fn open_state(&self) -> Result<State, Error> {
         if let Some(home) = &self.options.home {
-            return Ok((home.folder(), home.stores(&self.application)));
+            return Ok(State { stores: Arc::new(home.stores(&self.application)), folder: home.folder() });
         }
         let folder = StateDir::take(&self.options.state_dir, &self.application)?;
         let stores = match self.options.state_on {
             StateOn::Disk => Stores::on_disk(&folder.path().join("stores"), self.options.memory())?,
             StateOn::Memory => Stores::in_memory(),
         };
-        Ok((Arc::new(folder), stores))
+        Ok(State { stores: Arc::new(stores), folder: Arc::new(folder) })
     }
+}
+
+/// The stores stand first, so that they are closed before their folder is given up.
+struct State {
+    stores: Arc<Stores>,
+    folder: Arc<StateDir>,
 }
 
 #[cfg(test)]

@@ -27,6 +27,14 @@ impl Default for Unreadable {
     }
 }
 
+impl Unreadable {
+    /// The topic that such records go to, if there is one.
+    pub(crate) fn topic(&self, application: &str) -> Option<String> {
+        let Unreadable::DeadLetter(name) = self else { return None };
+        Some(name.clone().unwrap_or_else(|| format!("{application}-dead")))
+    }
+}
+
 /// A record that could not be read, from where and why.
 pub(crate) struct DeadLetter {
     pub(crate) topic: String,

@@ -4,8 +4,9 @@ use crate::error::Error;
 use crate::layout::TaskId;
 use crate::worker::Shared;
 use client::partition_for_key;
+use parking_lot::Mutex;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 use topology::Datum;
 
@@ -13,7 +14,7 @@ use topology::Datum;
 #[derive(Clone)]
 pub struct Handle {
     /// Weak, so that state is closed when the application ends.
-    running: Arc<OnceLock<Weak<Shared>>>,
+    running: Arc<Mutex<Weak<Shared>>>,
     is_paused: watch::Sender<bool>,
     has_begun: watch::Sender<bool>,
 }
@@ -24,7 +25,7 @@ impl Handle {
     }
 
     pub(crate) fn begin(&self, shared: &Arc<Shared>) {
-        self.running.get_or_init(|| Arc::downgrade(shared));
+        *self.running.lock() = Arc::downgrade(shared);
         self.has_begun.send_replace(true);
     }
 
@@ -56,7 +57,7 @@ impl Handle {
     }
 
     fn shared(&self) -> Option<Arc<Shared>> {
-        self.running.get()?.upgrade()
+        self.running.lock().upgrade()
     }
 
     /// The committed row of a key in a table, global table, count or aggregation with this store.

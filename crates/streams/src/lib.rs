@@ -20,6 +20,7 @@ mod layout;
 mod memory;
 mod offset_metadata;
 mod options;
+mod patterns;
 mod reset;
 mod state_dir;
 mod stores;

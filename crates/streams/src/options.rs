@@ -10,6 +10,7 @@ use net::ClientSecurity;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use topology::Topology;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 
@@ -28,7 +29,7 @@ pub enum Guarantee {
 pub enum GroupProtocol {
     /// A streams group where that can be, else a classic one; the log says why. It is a classic one also when
     /// [`Options::standbys`] or [`Options::session_timeout`] is set, since a streams group has these among its own
-    /// configs, and for an application that runs beside others.
+    /// configs, and for an application that has a pattern or runs beside others.
     #[default]
     Auto,
     /// A streams group (KIP-1071): the coordinator shares the tasks out.
@@ -73,6 +74,8 @@ pub struct Options {
     /// `auto.offset.reset`: where reading begins, and where it goes on when records that were not read yet are gone.
     /// `None` begins with the first record, and stops rather than leave any out.
     pub start: Option<Start>,
+    /// `metadata.max.age.ms`: how often an application with a pattern looks for topics that match it.
+    pub metadata_max_age: Duration,
     /// `session.timeout.ms`: others take the tasks of a process that was silent for so long.
     pub session_timeout: Duration,
     /// `statestore.cache.max.entries`: changed rows that a task holds back until a commit, which tells only of the last
@@ -103,6 +106,7 @@ impl Default for Options {
             replication_factor: None,
             topic_configs: BTreeMap::new(),
             start: None,
+            metadata_max_age: Duration::from_secs(10),
             session_timeout: SESSION_TIMEOUT,
             cache_entries_max: 10_000,
             memory_bytes_max: memory::DEFAULT_BYTES,
@@ -152,19 +156,26 @@ impl Options {
             let (given, least) = (self.memory_bytes_max, memory::BYTES_MIN);
             return Err(Error::Invalid(format!("memory.max.bytes is {given}, and has to be at least {least}")));
         }
-        if self.group_protocol == GroupProtocol::Streams && self.has_group_configs() {
-            return Err(Error::Invalid(
-                "a streams group does not take num.standby.replicas and session.timeout.ms from its members: set \
-                 streams.num.standby.replicas and streams.session.timeout.ms of the group instead"
-                    .to_owned(),
-            ));
-        }
         Ok(())
     }
 
-    /// Whether something is set that only the members of a classic group decide.
-    pub(crate) fn has_group_configs(&self) -> bool {
-        self.standbys > 0 || self.session_timeout != SESSION_TIMEOUT
+    /// The kind of group that can run this topology with these options.
+    pub(crate) fn group_protocol_for(&self, topology: &Topology) -> Result<GroupProtocol, Error> {
+        let why = if topology.patterns().next().is_some() {
+            "a streams group takes no topics by pattern"
+        } else if self.standbys > 0 {
+            "a streams group has its own streams.num.standby.replicas, and does not take num.standby.replicas"
+        } else if self.session_timeout != SESSION_TIMEOUT {
+            "a streams group has its own streams.session.timeout.ms, and does not take session.timeout.ms"
+        } else {
+            return Ok(self.group_protocol);
+        };
+        match self.group_protocol {
+            GroupProtocol::Streams => return Err(Error::Invalid(format!("{why}; leave that or group.protocol out"))),
+            GroupProtocol::Auto => tracing::info!("the group is a classic one: {why}"),
+            GroupProtocol::Classic => {}
+        }
+        Ok(GroupProtocol::Classic)
     }
 
     pub(crate) fn memory(&self) -> Memory {
@@ -212,6 +223,7 @@ impl Options {
                     _ => return Err(wrong("earliest, latest or none")),
                 }
             }
+            "metadata.max.age.ms" => self.metadata_max_age = Duration::from_millis(number()?),
             "session.timeout.ms" => self.session_timeout = Duration::from_millis(number()?),
             "statestore.cache.max.bytes" if number()? == 0 => self.cache_entries_max = 0,
             "statestore.cache.max.entries" => {
@@ -242,7 +254,7 @@ impl Options {
 
 #[cfg(test)]
 mod tests {
-    use super::{Guarantee, Options};
+    use super::{GroupProtocol, Guarantee, Options, Topology};
     use config::Properties;
     use std::time::Duration;
 
@@ -257,6 +269,26 @@ mod tests {
         assert_eq!((options.commit_interval, options.replication_factor), (Duration::from_millis(250), None));
         assert!(options.client.channel.security.is_some());
         assert_eq!((options.topic_configs["min.insync.replicas"].as_str(), options.cache_entries_max), ("2", 0));
+    }
+
+    #[test]
+    fn what_a_streams_group_cannot_do_gets_a_classic_one_or_is_refused() {
+        let plain = Topology::build("app", |builder| builder.stream::<String, String>("in").to("out"));
+        let pattern = Topology::build("app", |builder| builder.stream_matching::<String, String>("in.*").to("out"));
+        let (plain, pattern) = (plain.expect("a topology"), pattern.expect("a topology"));
+        assert_eq!(Options::default().group_protocol_for(&plain).ok(), Some(GroupProtocol::Auto));
+        for (text, topology, word) in [
+            ("", &pattern, "pattern"),
+            ("num.standby.replicas=1", &plain, "streams.num.standby.replicas"),
+            ("session.timeout.ms=6000", &plain, "streams.session.timeout.ms"),
+        ] {
+            let protocol = |more: &str| {
+                Options::from_properties(&Properties::parse(&format!("{text}\n{more}")))?.group_protocol_for(topology)
+            };
+            assert_eq!(protocol("").ok(), Some(GroupProtocol::Classic));
+            let refused = protocol("group.protocol=streams").expect_err("it is refused").to_string();
+            assert!(refused.contains(word), "{refused}");
+        }
     }
 
     #[test]

@@ -56,7 +56,7 @@ pub(crate) struct Shared {
     pub(crate) topology: Arc<Topology>,
     pub(crate) layout: Layout,
     pub(crate) options: Options,
-    pub(crate) stores: Stores,
+    pub(crate) stores: Arc<Stores>,
     pub(crate) globals: Globals,
     /// The ids of the topics that the application made, by name.
     pub(crate) internal: BTreeMap<Arc<str>, Uuid>,

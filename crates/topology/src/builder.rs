@@ -8,6 +8,7 @@ use crate::source::TypedSource;
 use crate::state::{GlobalState, KeyValueState, VersionedState};
 use crate::table_source::{Keeps, SourceTable};
 use crate::window::millis;
+use regex::Regex;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -99,6 +100,20 @@ impl StreamsBuilder {
         KStream::new(&self.graph, operator, name.clone(), BTreeSet::from([name]), keys, false)
     }
 
+    /// The records of all topics whose whole name matches a regular expression, also of those that are made later. A
+    /// topic that the topology names, or that an earlier pattern matches, is left out.
+    #[must_use]
+    pub fn stream_matching<K: Datum, V: Value>(&self, pattern: &str) -> KStream<K, V> {
+        let (name, mut graph) = (name_of_pattern(pattern), self.graph.borrow_mut());
+        let place = graph.topic(&name, false);
+        match Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$"))) {
+            Ok(whole) => drop(graph.patterns.insert(place, whole)),
+            Err(error) => graph.fail(format!("the pattern of topics is no regular expression: {error}")),
+        }
+        drop(graph);
+        self.stream(&name)
+    }
+
     /// The records of a topic as rows: each replaces the one before with its key, and one without a value deletes it.
     #[must_use]
     pub fn table<K: Datum, V: Datum>(&self, topic: &str) -> KTable<K, V> {
@@ -176,4 +191,9 @@ impl StreamsBuilder {
         graph.add(&[ROOT], name, Traits::default(), |_| {});
         crate::KeyValueStore(rows)
     }
+}
+
+/// Stands for a pattern among the names of topics, none of which has a slash.
+pub(crate) fn name_of_pattern(pattern: &str) -> String {
+    format!("/{pattern}/")
 }

@@ -10,6 +10,7 @@ use crate::context::Slot;
 use crate::processor::Schedule;
 use crate::restore::Form;
 use crate::source::Source;
+use regex::Regex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
 
@@ -86,6 +87,8 @@ pub(crate) struct Graph {
     pub(crate) operators: Vec<Operator>,
     pub(crate) stores: Vec<StoreSpec>,
     pub(crate) topics: Vec<Topic>,
+    /// The patterns that are read, each by the place in `topics` that stands for all topics that match it.
+    pub(crate) patterns: BTreeMap<usize, Regex>,
     /// How many clocks the operators keep.
     pub(crate) clocks: usize,
     /// Names of sources whose topics need the same number of partitions.
@@ -113,6 +116,7 @@ impl Graph {
             operators: vec![root],
             stores: Vec::new(),
             topics: Vec::new(),
+            patterns: BTreeMap::new(),
             clocks: crate::task::STREAM_TIME + 1,
             copartitioned: Vec::new(),
             invalid: None,

@@ -50,7 +50,7 @@ impl GlobalStores {
     pub fn new(topology: &Topology, mut open: impl FnMut(&str) -> Box<dyn StateStore>) -> GlobalStores {
         let mut stores: Vec<Option<Rows>> = topology.stores.iter().map(|_| None).collect();
         let mut topics = BTreeMap::new();
-        for source in &topology.nodes {
+        for source in topology.nodes.iter() {
             let Role::GlobalSource { topic } = source.role else { continue };
             for &store in source.children.iter().flat_map(|&table| &topology.nodes[table].stores) {
                 stores[store] = Some(Rows::new(open(&topology.stores[store].name)));
@@ -168,12 +168,13 @@ impl Task {
             let why = format!("its timestamp is {}, and has to be a time since 1970", incoming.timestamp.0);
             return Err(Fault::Record(Undecodable(why)));
         }
-        let mut source = self.sources[topic].take().expect("a task is given records of its own topics");
+        let place = self.topology.source_of(topic);
+        let mut source = self.sources[place].take().expect("a task is given records of its own topics");
         let before = self.clocks[STREAM_TIME];
         self.clocks[STREAM_TIME] = before.max(incoming.timestamp.0);
         let origin = Origin { topic: Some(topic), offset: incoming.offset };
         let outcome = source.take(&mut self.context(globals, origin, now), incoming);
-        self.sources[topic] = Some(source);
+        self.sources[place] = Some(source);
         if let Err(Fault::Record(_)) = outcome {
             self.clocks[STREAM_TIME] = before;
         }

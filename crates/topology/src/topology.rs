@@ -3,19 +3,25 @@
 use crate::PunctuationType;
 use crate::StreamsBuilder;
 use crate::graph::{Graph, Invalid, Node, Role, Scheduled, StoreKind, StoreSpec, Topic};
+use regex::Regex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
 /// The work of an application on its topics. Tasks are made from it, in any number and on any thread.
+#[derive(Clone)]
 pub struct Topology {
-    pub(crate) nodes: Vec<Node>,
-    pub(crate) schedules: Vec<Scheduled>,
+    pub(crate) nodes: Arc<[Node]>,
+    pub(crate) schedules: Arc<[Scheduled]>,
     /// The sub-topology of each node.
     groups: Vec<usize>,
     pub(crate) stores: Vec<StoreSpec>,
     pub(crate) topics: Vec<Arc<str>>,
     undecorated: Vec<Topic>,
+    /// By their places in `topics`.
+    patterns: BTreeMap<usize, Regex>,
+    /// The place of each topic that a pattern matches, with that of the pattern.
+    matched: BTreeMap<usize, usize>,
     pub(crate) clocks: usize,
     copartitioned: Vec<BTreeSet<String>>,
 }
@@ -69,17 +75,66 @@ impl Topology {
         };
         Ok(Arc::new(Topology {
             groups: group(&nodes),
-            nodes,
-            schedules,
+            nodes: nodes.into(),
+            schedules: schedules.into(),
             stores: graph.stores.clone(),
             topics: graph.topics.iter().map(decorate).collect(),
             undecorated: graph.topics.clone(),
+            patterns: graph.patterns.clone(),
+            matched: BTreeMap::new(),
             clocks: graph.clocks,
             copartitioned: graph.copartitioned.clone(),
         }))
     }
 
-    /// The names of topics by their places. [`Topology::subtopologies`] says which of them are read and written.
+    /// The same topology where these topics exist: it reads those that its patterns match, too.
+    #[must_use]
+    pub fn with_topics<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Arc<Topology> {
+        let mut with = self.clone();
+        for name in names {
+            let Some(pattern) = self.pattern_of(name) else { continue };
+            if with.topics.iter().all(|known| **known != *name) {
+                with.matched.insert(with.topics.len(), pattern);
+                with.topics.push(name.into());
+                with.undecorated.push(Topic { name: name.to_owned(), internal: false });
+            }
+        }
+        Arc::new(with)
+    }
+
+    /// The places of its patterns in [`Topology::topics`].
+    pub fn patterns(&self) -> impl Iterator<Item = usize> {
+        self.patterns.keys().copied()
+    }
+
+    /// The places of the topics that are read for a place: those that a pattern matches, or else the topic itself.
+    #[must_use]
+    pub fn topics_at(&self, place: usize) -> Vec<usize> {
+        if !self.patterns.contains_key(&place) {
+            return vec![place];
+        }
+        self.matched.iter().filter(|(_, pattern)| **pattern == place).map(|(topic, _)| *topic).collect()
+    }
+
+    /// The sub-topology whose pattern matches a topic, whether or not the topic is known to exist.
+    #[must_use]
+    pub fn subtopology_matching(&self, topic: &str) -> Option<usize> {
+        let pattern = self.pattern_of(topic)?;
+        let reads = |node: &Node| matches!(node.role, Role::Source { topic, .. } if topic == pattern);
+        self.nodes.iter().position(reads).map(|node| self.groups[node])
+    }
+
+    fn pattern_of(&self, topic: &str) -> Option<usize> {
+        self.patterns.iter().find(|(_, pattern)| pattern.is_match(topic)).map(|(place, _)| *place)
+    }
+
+    /// The place under which the source of a topic is known: that of its pattern, or its own.
+    pub(crate) fn source_of(&self, topic: usize) -> usize {
+        self.matched.get(&topic).copied().unwrap_or(topic)
+    }
+
+    /// The names of topics by their places. [`Topology::subtopologies`] says which of them are read and written. A
+    /// pattern stands here between slashes.
     #[must_use]
     pub fn topics(&self) -> &[Arc<str>] {
         &self.topics
@@ -118,8 +173,8 @@ impl Topology {
             stores.extend(&node.stores);
             match &node.role {
                 Role::Source { topic, .. } => {
-                    topics.insert(&node.name, *topic);
-                    found.sources.push(*topic);
+                    topics.insert(&node.name, self.topics_at(*topic));
+                    found.sources.extend(self.topics_at(*topic));
                 }
                 Role::GlobalSource { topic } => {
                     found.sources.push(*topic);
@@ -134,7 +189,8 @@ impl Topology {
             Store { name, kind, changelog }
         };
         found.stores = stores.iter().map(store).collect();
-        let together = |names: &BTreeSet<String>| names.iter().filter_map(|name| topics.get(name).copied()).collect();
+        let together =
+            |names: &BTreeSet<String>| names.iter().filter_map(|name| topics.get(name)).flatten().copied().collect();
         found.copartitioned =
             self.copartitioned.iter().map(together).filter(|group: &Vec<usize>| group.len() > 1).collect();
         found
@@ -214,6 +270,10 @@ impl Topology {
         };
         let name = &node.name;
         match &node.role {
+            Role::Source { topic, .. } if self.patterns.contains_key(topic) => {
+                let between_slashes = &self.topics[*topic];
+                writeln!(f, "    Source: {name} (topics: {})", &between_slashes[1..between_slashes.len() - 1])?;
+            }
             Role::Source { topic, .. } | Role::GlobalSource { topic } => {
                 writeln!(f, "    Source: {name} (topics: [{}])", self.undecorated[*topic].name)?;
             }

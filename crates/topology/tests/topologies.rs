@@ -79,3 +79,30 @@ fn a_subtopology_says_what_it_reads_writes_and_keeps() {
     assert_eq!(parts[1].stores[0].kind, StoreKind::KeyValue);
     assert_eq!(names(&[parts[1].stores[0].changelog]), ["app-demand-changelog"]);
 }
+
+#[test]
+fn a_pattern_reads_the_topics_that_match_it_and_that_the_topology_does_not_name() {
+    let topology = Topology::build("app", |builder| {
+        builder
+            .stream_matching::<String, String>("clicks-.*")
+            .group_by_key()
+            .count("counts")
+            .to_stream()
+            .to("clicks-all");
+    });
+    let names = ["clicks-de", "old-clicks-de", "clicks-all", "clicks-fr"];
+    let topology = topology.expect("a sound topology").with_topics(names);
+    let read: Vec<&str> = topology.subtopologies()[0].sources.iter().map(|&topic| &*topology.topics()[topic]).collect();
+    assert_eq!(read, ["clicks-de", "clicks-fr"]);
+    assert_eq!(["clicks-it", "views"].map(|topic| topology.subtopology_matching(topic)), [Some(0), None]);
+    assert!(topology.to_string().contains("Source: KSTREAM-SOURCE-0000000000 (topics: clicks-.*)\n"), "{topology}");
+    let mut driver = topology::TestDriver::new(&topology);
+    read.iter().for_each(|topic| driver.pipe::<String, String>(topic, "ann", "home", 0));
+    assert_eq!(driver.read::<String, i64>("clicks-all"), [("ann".to_owned(), 1), ("ann".to_owned(), 2)]);
+}
+
+#[test]
+fn a_pattern_that_is_no_regular_expression_is_refused() {
+    let built = Topology::build("app", |builder| builder.stream_matching::<String, String>("a)(b").to("out"));
+    assert!(built.is_err_and(|why| why.0.contains("no regular expression")));
+}

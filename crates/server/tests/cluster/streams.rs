@@ -82,12 +82,16 @@ async fn make(client: &Client, topic: &str) {
 
 /// Writes each word so many times.
 async fn write(client: &Client, times: i32) {
+    write_to(client, "lines", times).await;
+}
+
+async fn write_to(client: &Client, topic: &str, times: i32) {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     for at in 0..times {
         for word in WORDS {
             let (partition, value) = (Some(at % PARTITIONS), Some(word.as_bytes()));
             let record = ToSend { partition, value, timestamp_ms: 1, ..ToSend::default() };
-            producer.send("lines", &record).await.expect("it is taken");
+            producer.send(topic, &record).await.expect("it is taken");
         }
     }
     producer.flush().await.expect("all are written");
@@ -399,4 +403,29 @@ async fn a_process_that_died_comes_back_with_another_topology() {
     let app = App::new("words", word_count::word_count, options).expect("a topology");
     let all = async { assert_eq!(counts(&client, "words", WORDS.len()).await, each_up_to(1)) };
     app.run_until(all).await.expect("a clean stop");
+}
+
+#[tokio::test]
+async fn a_pattern_reads_topics_that_come_and_goes_on_without_those_that_go() {
+    let (cluster, client) = begin("streams-pattern", "counts-of-words").await;
+    let folder = Scratch::new("streams-state");
+    let define = |builder: &StreamsBuilder| {
+        let words = builder.stream_matching::<String, String>("page-[0-9]+");
+        words.group_by(|_, word| word.clone()).count("counts").to_stream().to("counts-of-words");
+    };
+    let options = Options { metadata_max_age: Duration::from_millis(50), ..options(&cluster, &folder) };
+    let add = async |topic: &str, before: usize| {
+        make(&client, topic).await;
+        write_to(&client, topic, 4).await;
+        let times = before + 4;
+        assert_eq!(counts(&client, "counts-of-words", WORDS.len() * times).await, each_up_to(times as i64));
+    };
+    let story = async {
+        write(&client, 1).await;
+        add("page-1", 0).await;
+        add("page-2", 4).await;
+        Admin::new(client.clone()).delete_topic("page-1").await.expect("it is deleted");
+        add("page-3", 8).await;
+    };
+    App::new("words", define, options).expect("a topology").run_until(story).await.expect("a clean stop");
 }

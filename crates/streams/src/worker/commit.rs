@@ -95,8 +95,8 @@ impl Worker {
                     return Err(Error::Record { topic, partition: *partition, offset: *offset, why });
                 }
                 Unreadable::Skip => tracing::warn!("{topic}-{partition} at offset {offset} is left out: {why}"),
-                Unreadable::DeadLetter(name) => {
-                    let name = name.clone().unwrap_or_else(|| format!("{}-dead", self.shared.application));
+                to_topic @ Unreadable::DeadLetter(_) => {
+                    let name = to_topic.topic(&self.shared.application).expect("dead letters have a topic");
                     tracing::warn!("{topic}-{partition} at offset {offset} goes to {name}: {why}");
                     if !std::mem::replace(&mut self.has_dead_letters, true) {
                         let admin = Admin::new(self.client.clone());

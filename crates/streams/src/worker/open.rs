@@ -64,7 +64,9 @@ impl Worker {
         let mut tasks = BTreeSet::new();
         for (topic, partitions) in &assigned.partitions {
             let reader = layout.places.get(&**topic).and_then(|topic| layout.readers.get(topic));
-            let subtopology = *reader.ok_or_else(|| other_topology(&self.shared.application, topic))?;
+            // The leader may know of a topic that this process has not found yet.
+            let reader = reader.copied().or_else(|| self.shared.topology.subtopology_matching(topic));
+            let subtopology = reader.ok_or_else(|| other_topology(&self.shared.application, topic))?;
             tasks.extend(partitions.iter().map(|&partition| TaskId { subtopology, partition }));
         }
         Ok(tasks)

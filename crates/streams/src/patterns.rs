@@ -1,0 +1,58 @@
+//! Topics by pattern: which topics match, and when that changes.
+//!
+//! Tasks read a fixed set of topics. When the set changes, the application commits, leaves its group and begins again.
+
+use crate::error::Error;
+use crate::options::Options;
+use client::Client;
+use std::sync::Arc;
+use topology::Topology;
+
+/// Finds the topics of a topology's patterns.
+pub(crate) struct Patterns<'a> {
+    pub(crate) application: &'a str,
+    pub(crate) topology: &'a Arc<Topology>,
+    pub(crate) options: &'a Options,
+    pub(crate) client: &'a Client,
+}
+
+impl Patterns<'_> {
+    /// The topology with the topics that match now. Waits until each pattern has one.
+    pub(crate) async fn resolve(&self) -> Result<Arc<Topology>, Error> {
+        if self.topology.patterns().next().is_none() {
+            return Ok(self.topology.clone());
+        }
+        loop {
+            let found = self.look().await?;
+            let Some(unmatched) = found.patterns().find(|&pattern| found.topics_at(pattern).is_empty()) else {
+                return Ok(found);
+            };
+            tracing::warn!("{} waits for a topic that matches {}", self.application, found.topics()[unmatched]);
+            tokio::time::sleep(self.options.metadata_max_age).await;
+        }
+    }
+
+    /// Returns when other topics match than those that `running` reads; never where there is no pattern.
+    pub(crate) async fn changed(&self, running: &Topology) {
+        if self.topology.patterns().next().is_none() {
+            return std::future::pending().await;
+        }
+        loop {
+            tokio::time::sleep(self.options.metadata_max_age).await;
+            match Box::pin(self.look()).await {
+                Ok(found) if found.topics() == running.topics() => {}
+                Ok(_) => return tracing::info!("other topics match the patterns of {} now", self.application),
+                Err(error) => tracing::warn!(%error, "{} cannot look for new topics", self.application),
+            }
+        }
+    }
+
+    async fn look(&self) -> Result<Arc<Topology>, Error> {
+        let cluster = self.client.refresh_all().await?;
+        // Records that cannot be read would go round for ever.
+        let dead_letters = self.options.unreadable.topic(self.application);
+        let topics =
+            cluster.topics.values().filter(|topic| !topic.internal && Some(&topic.name) != dead_letters.as_ref());
+        Ok(self.topology.with_topics(topics.map(|topic| &*topic.name)))
+    }
+}
