@@ -9,16 +9,20 @@ use record::RecordView;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use topology::{Fault, GlobalStores, Headers, Incoming, PartitionGroup, Task, Topology};
+use topology::{Fault, GlobalStores, Headers, Incoming, PartitionGroup, Task, Topology, Undecodable};
 
 /// A record that was read and waits: key and value stand one after the other.
 struct Waiting {
     offset: i64,
+    /// Its own timestamp. An extractor may give it another time.
+    timestamp: Timestamp,
     bytes: Box<[u8]>,
     /// Where the key ends, and whether there is one.
     key: Option<usize>,
     has_value: bool,
     headers: Headers,
+    /// Why its extractor could not read it.
+    timeless: Option<Box<Undecodable>>,
 }
 
 impl Waiting {
@@ -29,17 +33,19 @@ impl Waiting {
         bytes.extend_from_slice(value);
         Waiting {
             offset: record.offset.0,
+            timestamp: record.timestamp,
             bytes: bytes.into(),
             key: record.key.map(<[u8]>::len),
             has_value: record.value.is_some(),
             headers: headers_of(record),
+            timeless: None,
         }
     }
 
-    fn into_dead_letter(self, timestamp: Timestamp, topic: String, partition: i32, why: String) -> DeadLetter {
-        let Incoming { key, value, .. } = self.incoming(timestamp);
+    fn into_dead_letter(self, topic: String, partition: i32, why: String) -> DeadLetter {
+        let Incoming { key, value, .. } = self.incoming(self.timestamp);
         let (key, value) = (key.map(<[u8]>::to_vec), value.map(<[u8]>::to_vec));
-        let (offset, timestamp_ms) = (self.offset, timestamp.0);
+        let (offset, timestamp_ms) = (self.offset, self.timestamp.0);
         DeadLetter { topic, partition, offset, timestamp_ms, key, value, headers: self.headers, why }
     }
 
@@ -118,13 +124,14 @@ impl ActiveTask {
     }
 
     /// Queues records of one of its topics.
-    pub(crate) fn take(&mut self, topic: usize, records: &PartitionRecords) -> Result<(), Error> {
+    pub(crate) fn take(&mut self, topology: &Topology, topic: usize, records: &PartitionRecords) -> Result<(), Error> {
         let Some(input) = self.inputs.iter_mut().find(|input| input.topic == topic) else { return Ok(()) };
         records.for_each(&mut |record| {
-            let waiting = Waiting::new(record);
+            let time = topology.time_of(topic, record.value, record.timestamp);
+            let waiting = Waiting { timeless: time.clone().err().map(Box::new), ..Waiting::new(record) };
             input.waiting += 1;
             input.waiting_bytes += waiting.bytes.len();
-            self.queue.add(topic, record.timestamp, waiting);
+            self.queue.add(topic, time.unwrap_or(record.timestamp), waiting);
             ControlFlow::Continue(())
         })?;
         input.read_to = records.next_offset();
@@ -154,11 +161,15 @@ impl ActiveTask {
         while count < limit && self.is_ready() {
             let Some((topic, timestamp, record)) = self.queue.take_next() else { break };
             let (offset, bytes) = (record.offset, record.bytes.len());
-            match self.task.process(globals, topic, record.incoming(timestamp), now) {
+            let outcome = match &record.timeless {
+                Some(why) => Err(Fault::Record(Undecodable::clone(why))),
+                None => self.task.process(globals, topic, record.incoming(timestamp), now),
+            };
+            match outcome {
                 Ok(()) => {}
                 Err(Fault::Record(why)) => {
                     let (topic, why) = (topology.topics()[topic].to_string(), why.to_string());
-                    self.dead.push(record.into_dead_letter(timestamp, topic, self.id.partition, why));
+                    self.dead.push(record.into_dead_letter(topic, self.id.partition, why));
                 }
                 Err(fault) => return Err(self.failed(fault)),
             }

@@ -258,7 +258,7 @@ impl Worker {
             let topic = layout.places[&records.topic];
             let id = TaskId { subtopology: layout.readers[&topic], partition: records.partition };
             if let Some(task) = self.tasks.get_mut(&id) {
-                task.take(topic, &records)?;
+                task.take(&self.shared.topology, topic, &records)?;
             }
         }
         Ok(())

@@ -8,6 +8,7 @@ use crate::source::TypedSource;
 use crate::state::{GlobalState, KeyValueState, VersionedState};
 use crate::table_source::{Keeps, SourceTable};
 use crate::window::millis;
+use base::Timestamp;
 use regex::Regex;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
@@ -181,6 +182,16 @@ impl StreamsBuilder {
             writer.global_table((&source, &name), topic, store);
         });
         GlobalKTable { view: Arc::new(GlobalState(rows)) }
+    }
+
+    /// Takes the time of each record of a topic, or of a pattern's topics, from its value. `extract` is given the
+    /// value and the record's timestamp, and gives the time; both are milliseconds since 1970.
+    ///
+    /// A record without a value keeps its timestamp. One with a time below 0, or with a value of another type,
+    /// counts as one that cannot be read.
+    pub fn timestamp_extractor<V: Datum>(&self, topic: &str, extract: impl Fn(&V, i64) -> i64 + Send + Sync + 'static) {
+        let extract = move |value: &[u8], Timestamp(own)| Ok(Timestamp(extract(&V::decode(value)?, own)));
+        self.graph.borrow_mut().extractors.insert(topic.to_owned(), Arc::new(extract));
     }
 
     /// A store for operators of one's own: [`KStream::process`].

@@ -154,7 +154,7 @@ impl TestDriver {
     pub fn pipe_record(&mut self, topic: &str, record: TestRecord) -> Result<(), Fault> {
         let id = self.topology.topics().iter().position(|name| **name == *topic);
         let id = id.filter(|id| self.readers.contains_key(id));
-        self.append(id.unwrap_or_else(|| panic!("the topology does not read the topic {topic}")), None, record);
+        self.append(id.unwrap_or_else(|| panic!("the topology does not read the topic {topic}")), None, record)?;
         self.run()
     }
 
@@ -218,7 +218,7 @@ impl TestDriver {
         self.tasks.values().map(Task::dropped).sum::<u64>() + self.globals.dropped()
     }
 
-    fn append(&mut self, topic: usize, partition: Option<PartitionId>, record: TestRecord) {
+    fn append(&mut self, topic: usize, partition: Option<PartitionId>, record: TestRecord) -> Result<(), Fault> {
         let partition = partition.unwrap_or_else(|| self.partition_of(record.key.as_deref()));
         let end = self.ends.entry((topic, partition)).or_default();
         let offset = *end;
@@ -229,9 +229,11 @@ impl TestDriver {
             let TestRecord { key, value, timestamp, headers } = &record;
             let (key, value, timestamp) = (key.as_deref(), value.as_deref(), *timestamp);
             if !self.globals.process(topic, Incoming { offset, timestamp, key, value, headers }) {
-                self.waiting.add((topic, partition), timestamp, (offset, record));
+                let time = self.topology.time_of(topic, value, timestamp).map_err(Fault::Record)?;
+                self.waiting.add((topic, partition), time, (offset, record));
             }
         }
+        Ok(())
     }
 
     /// Any function of the key will do: the driver is the only one who writes.
@@ -269,7 +271,7 @@ impl TestDriver {
         task.output().clear();
         for (topic, partition, record) in produced {
             self.written.entry(topic).or_default().push(record.clone());
-            self.append(topic, partition, record);
+            self.append(topic, partition, record)?;
         }
         self.keep(id);
         Ok(())

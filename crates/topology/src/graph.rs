@@ -9,7 +9,7 @@
 use crate::context::Slot;
 use crate::processor::Schedule;
 use crate::restore::Form;
-use crate::source::Source;
+use crate::source::{Extractor, Source};
 use regex::Regex;
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -89,6 +89,8 @@ pub(crate) struct Graph {
     pub(crate) topics: Vec<Topic>,
     /// The patterns that are read, each by the place in `topics` that stands for all topics that match it.
     pub(crate) patterns: BTreeMap<usize, Regex>,
+    /// By the name of the topic or the pattern, as it was given.
+    pub(crate) extractors: BTreeMap<String, Extractor>,
     /// How many clocks the operators keep.
     pub(crate) clocks: usize,
     /// Names of sources whose topics need the same number of partitions.
@@ -117,6 +119,7 @@ impl Graph {
             stores: Vec::new(),
             topics: Vec::new(),
             patterns: BTreeMap::new(),
+            extractors: BTreeMap::new(),
             clocks: crate::task::STREAM_TIME + 1,
             copartitioned: Vec::new(),
             invalid: None,

@@ -6,6 +6,7 @@ use crate::record::{Headers, Record};
 use crate::task::Fault;
 use base::{Offset, Timestamp};
 use std::marker::PhantomData;
+use std::sync::Arc;
 
 /// A record as it was read from a topic.
 #[derive(Clone, Copy, Debug)]
@@ -21,6 +22,9 @@ pub struct Incoming<'a> {
     /// Its headers.
     pub headers: &'a Headers,
 }
+
+/// Gives the time of a record from its value and its timestamp.
+pub(crate) type Extractor = Arc<dyn Fn(&[u8], Timestamp) -> Result<Timestamp, Undecodable> + Send + Sync>;
 
 /// The operator that reads a topic.
 pub(crate) trait Source: Send {

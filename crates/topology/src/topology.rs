@@ -2,7 +2,11 @@
 
 use crate::PunctuationType;
 use crate::StreamsBuilder;
+use crate::builder::name_of_pattern;
+use crate::datum::Undecodable;
 use crate::graph::{Graph, Invalid, Node, Role, Scheduled, StoreKind, StoreSpec, Topic};
+use crate::source::Extractor;
+use base::Timestamp;
 use regex::Regex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -22,6 +26,8 @@ pub struct Topology {
     patterns: BTreeMap<usize, Regex>,
     /// The place of each topic that a pattern matches, with that of the pattern.
     matched: BTreeMap<usize, usize>,
+    /// By the place of the topic or the pattern.
+    extractors: BTreeMap<usize, Extractor>,
     pub(crate) clocks: usize,
     copartitioned: Vec<BTreeSet<String>>,
 }
@@ -75,6 +81,7 @@ impl Topology {
         };
         Ok(Arc::new(Topology {
             groups: group(&nodes),
+            extractors: place_extractors(&graph, &nodes)?,
             nodes: nodes.into(),
             schedules: schedules.into(),
             stores: graph.stores.clone(),
@@ -122,6 +129,18 @@ impl Topology {
         let pattern = self.pattern_of(topic)?;
         let reads = |node: &Node| matches!(node.role, Role::Source { topic, .. } if topic == pattern);
         self.nodes.iter().position(reads).map(|node| self.groups[node])
+    }
+
+    /// The time of a record of the topic at this place: its timestamp, unless the topic has an extractor. Tasks are
+    /// given records with this time, and in its order.
+    ///
+    /// # Errors
+    /// When the extractor cannot read the value.
+    pub fn time_of(&self, topic: usize, value: Option<&[u8]>, timestamp: Timestamp) -> Result<Timestamp, Undecodable> {
+        match (self.extractors.get(&self.source_of(topic)), value) {
+            (Some(extract), Some(value)) => extract(value, timestamp),
+            _ => Ok(timestamp),
+        }
     }
 
     fn pattern_of(&self, topic: &str) -> Option<usize> {
@@ -203,6 +222,20 @@ impl Topology {
     pub(crate) fn nodes_of(&self, subtopology: usize) -> impl Iterator<Item = usize> {
         self.groups.iter().enumerate().filter(move |(_, group)| **group == subtopology).map(|(node, _)| node)
     }
+}
+
+fn place_extractors(graph: &Graph, nodes: &[Node]) -> Result<BTreeMap<usize, Extractor>, Invalid> {
+    let sources =
+        nodes.iter().filter_map(|node| if let Role::Source { topic, .. } = node.role { Some(topic) } else { None });
+    let place = |(name, extractor): (&String, &Extractor)| {
+        let names = [name.clone(), name_of_pattern(name)];
+        let found =
+            sources.clone().find(|&topic| !graph.topics[topic].internal && names.contains(&graph.topics[topic].name));
+        let unread =
+            || Invalid(format!("{name} has a timestamp extractor, and no stream or table reads it; check the name"));
+        Ok((found.ok_or_else(unread)?, extractor.clone()))
+    };
+    graph.extractors.iter().map(place).collect()
 }
 
 fn check_stores(graph: &Graph) -> Result<(), Invalid> {

@@ -106,3 +106,28 @@ fn a_pattern_that_is_no_regular_expression_is_refused() {
     let built = Topology::build("app", |builder| builder.stream_matching::<String, String>("a)(b").to("out"));
     assert!(built.is_err_and(|why| why.0.contains("no regular expression")));
 }
+
+#[test]
+fn an_extractor_gives_records_the_time_in_their_values() {
+    let topology = Topology::build("app", |builder| {
+        builder.timestamp_extractor("times-.*", |seconds: &i64, own| seconds * 1_000 + own);
+        builder.stream_matching::<String, Option<i64>>("times-.*").to("out");
+    });
+    let mut driver = topology::TestDriver::new(&topology.expect("a sound topology").with_topics(["times-1"]));
+    driver.pipe::<String, Option<i64>>("times-1", "a", 7, 1);
+    driver.pipe::<String, Option<i64>>("times-1", "a", None, 2);
+    assert_eq!(driver.read_records("out").iter().map(|record| record.timestamp.0).collect::<Vec<_>>(), [7_001, 2]);
+    for value in [vec![1], (-1_i64).to_be_bytes().to_vec()] {
+        let record = topology::TestRecord { value: Some(value), ..topology::TestRecord::default() };
+        assert!(matches!(driver.pipe_record("times-1", record), Err(topology::Fault::Record(_))));
+    }
+}
+
+#[test]
+fn an_extractor_of_a_topic_that_is_not_read_is_refused() {
+    let built = Topology::build("app", |builder| {
+        builder.timestamp_extractor("out", |millis: &i64, _| *millis);
+        builder.stream::<String, i64>("in").to("out");
+    });
+    assert!(built.is_err_and(|why| why.0.contains("out has a timestamp extractor")));
+}

@@ -9,7 +9,7 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use streams::topology::StreamsBuilder;
+use streams::topology::{StreamsBuilder, TimeWindows};
 use streams::{App, Error, GroupProtocol, Handle, Options};
 use testing::Scratch;
 
@@ -428,4 +428,22 @@ async fn a_pattern_reads_topics_that_come_and_goes_on_without_those_that_go() {
         add("page-3", 8).await;
     };
     App::new("words", define, options).expect("a topology").run_until(story).await.expect("a clean stop");
+}
+
+/// All records have one timestamp. By the lengths of the words, each "question" closes the window of the short ones.
+#[tokio::test]
+async fn windows_go_by_the_time_that_an_extractor_gives() {
+    let (cluster, client) = begin("streams-extractor", "words").await;
+    let folder = Scratch::new("streams-state");
+    let define = |builder: &StreamsBuilder| {
+        builder.timestamp_extractor("lines", |word: &String, _| word.len() as i64);
+        let words = builder.stream::<String, String>("lines").group_by(|_, _| "all".to_owned());
+        let counts = words.windowed_by(TimeWindows::of_size(Duration::from_millis(5))).count("counts").to_stream();
+        counts.select_key(|window, _| window.map(|window| window.start.0.to_string())).to("words");
+    };
+    write(&client, 2).await;
+    let wanted = BTreeMap::from([("0".to_owned(), vec![1, 2, 3, 4]), ("5".to_owned(), vec![1, 2])]);
+    let all = async { assert_eq!(counts(&client, "words", 6).await, wanted) };
+    let app = App::new("words", define, options(&cluster, &folder)).expect("a topology");
+    app.run_until(all).await.expect("a clean stop");
 }
