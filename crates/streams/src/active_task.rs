@@ -144,6 +144,11 @@ impl ActiveTask {
         self.inputs.iter().all(|input| input.waiting > 0 || input.is_at_end)
     }
 
+    /// Whether a record waits whose turn has come.
+    pub(crate) fn has_work(&self) -> bool {
+        self.is_ready() && self.inputs.iter().any(|input| input.waiting > 0)
+    }
+
     /// Whether it has something to work on, or to commit.
     pub(crate) fn is_at_work(&self) -> bool {
         self.is_dirty || self.inputs.iter().any(|input| input.waiting > 0)

@@ -221,9 +221,6 @@ impl Worker {
                 return Ok(Left::Rebalance);
             }
             self.write_out_old_changes();
-            let has_clock = self.shared.topology.has_wall_clock();
-            let is_busy = has_clock || self.tasks.values().any(|task| task.is_at_work());
-            let wake = if is_busy { Instant::now() + TICK } else { self.place.heartbeat_at() };
             if *self.is_paused.borrow_and_update() {
                 Box::pin(self.commit()).await?;
                 tokio::select! {
@@ -233,9 +230,12 @@ impl Worker {
                 }
                 continue;
             }
+            // A heartbeat may have cut the work short. More is read only once that is done.
+            let has_work = self.tasks.values().any(|task| task.has_work());
+            let wake = if has_work { Instant::now() } else { self.rest_end() };
             tokio::select! {
                 () = stopped(stop) => return Ok(Left::Stopped),
-                polled = self.consumer.poll(), if !self.consumer.is_idle() => self.queue(polled?)?,
+                polled = self.consumer.poll(), if !has_work && !self.consumer.is_idle() => self.queue(polled?)?,
                 polled = self.standbys.poll(), if !self.standbys.is_idle() => {
                     self.standbys.take(&self.shared, polled?)?;
                 }
@@ -243,6 +243,12 @@ impl Worker {
             }
             Box::pin(self.work()).await?;
         }
+    }
+
+    /// When to look at the tasks again if no record comes.
+    fn rest_end(&self) -> Instant {
+        let is_busy = self.shared.topology.has_wall_clock() || self.tasks.values().any(|task| task.is_at_work());
+        if is_busy { Instant::now() + TICK } else { self.place.heartbeat_at() }
     }
 
     fn write_out_old_changes(&mut self) {
@@ -317,9 +323,9 @@ impl Worker {
         let inputs: usize = self.tasks.values().map(|task| task.inputs.len()).sum();
         let bytes_max = self.shared.options.memory().waiting_bytes() / inputs.max(1);
         for task in self.tasks.values_mut() {
-            let partition = task.id.partition;
+            let (partition, is_held_up) = (task.id.partition, !task.has_work());
             for input in &mut task.inputs {
-                let is_full = input.waiting() > WAITING_MAX || input.waiting_bytes() > bytes_max;
+                let is_full = is_held_up && (input.waiting() > WAITING_MAX || input.waiting_bytes() > bytes_max);
                 if is_full != input.is_paused {
                     self.consumer.pause(&input.name, partition, is_full);
                     input.is_paused = is_full;
