@@ -16,7 +16,6 @@ use parking_lot::Mutex;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
 use topology::{StreamsBuilder, Topology};
@@ -140,7 +139,7 @@ impl App {
             options: options.clone(),
             stores: state.stores.clone(),
             running: Mutex::default(),
-            restored: AtomicU64::new(0),
+            counters: self.handle.counters.clone(),
             is_paused: self.handle.is_paused(),
             folder: state.folder.clone(),
         })

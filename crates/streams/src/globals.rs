@@ -12,7 +12,6 @@ use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::sync::watch;
 use topology::{GlobalStores, Incoming, Topology};
 
@@ -122,6 +121,6 @@ fn take(shared: &Shared, stores: &mut GlobalStores, records: &PartitionRecords) 
         count += 1;
         ControlFlow::Continue(())
     })?;
-    shared.restored.fetch_add(count, Ordering::Relaxed);
+    shared.counters.restored.add(count);
     shared.stores.check()
 }

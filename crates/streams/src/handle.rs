@@ -2,10 +2,10 @@
 
 use crate::error::Error;
 use crate::layout::TaskId;
+use crate::metrics::{Counters, Metrics};
 use crate::worker::Shared;
 use client::partition_for_key;
 use parking_lot::Mutex;
-use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
 use tokio::sync::watch;
 use topology::Datum;
@@ -15,13 +15,19 @@ use topology::Datum;
 pub struct Handle {
     /// Weak, so that state is closed when the application ends.
     running: Arc<Mutex<Weak<Shared>>>,
+    pub(crate) counters: Arc<Counters>,
     is_paused: watch::Sender<bool>,
     has_begun: watch::Sender<bool>,
 }
 
 impl Handle {
     pub(crate) fn new() -> Handle {
-        Handle { running: Arc::default(), is_paused: watch::Sender::new(false), has_begun: watch::Sender::new(false) }
+        Handle {
+            running: Arc::default(),
+            counters: Arc::default(),
+            is_paused: watch::Sender::new(false),
+            has_begun: watch::Sender::new(false),
+        }
     }
 
     pub(crate) fn begin(&self, shared: &Arc<Shared>) {
@@ -53,7 +59,13 @@ impl Handle {
     /// copies that it keeps of others. The records of global tables count, too.
     #[must_use]
     pub fn restored(&self) -> u64 {
-        self.shared().map_or(0, |shared| shared.restored.load(Ordering::Relaxed))
+        self.counters.restored.get()
+    }
+
+    /// The counts of its work in this process. They can still be read when it has ended.
+    #[must_use]
+    pub fn metrics(&self) -> Metrics {
+        self.counters.read(self.shared().map_or(0, |shared| shared.running.lock().len()))
     }
 
     fn shared(&self) -> Option<Arc<Shared>> {

@@ -16,6 +16,7 @@ use crate::assignor::{TaskAssignor, Told};
 use crate::error::Error;
 use crate::globals::Globals;
 use crate::layout::{Layout, TaskId};
+use crate::metrics::Counters;
 use crate::options::Options;
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
@@ -27,7 +28,6 @@ use place::Place;
 use standbys::Standbys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
 use std::time::Duration;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -62,8 +62,7 @@ pub(crate) struct Shared {
     pub(crate) internal: BTreeMap<Arc<str>, Uuid>,
     /// The tasks whose state is up to date in this process.
     pub(crate) running: Mutex<BTreeSet<TaskId>>,
-    /// Changes of state that were read from changelogs and from the topics of global tables.
-    pub(crate) restored: AtomicU64,
+    pub(crate) counters: Arc<Counters>,
     pub(crate) is_paused: watch::Receiver<bool>,
     /// Names this process, also after a restart.
     pub(crate) folder: Arc<StateDir>,
@@ -161,6 +160,7 @@ impl Worker {
                 Err(error) if error.is_passing() => {
                     tracing::warn!(%error, "thread {} goes on from its last commit", self.number);
                     self.forget_tasks();
+                    self.shared.counters.recoveries.add(1);
                     self.is_interrupted = true;
                     tokio::time::sleep(RECOVERY_PAUSE).await;
                 }
@@ -297,8 +297,11 @@ impl Worker {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(0) };
         let now = time::now();
         let globals = &self.globals;
+        let dropped = task.task.dropped();
         let count = task.work(&self.shared.topology, globals, now, SLICE)?;
         task.task.advance_wall_clock(globals, now).map_err(|fault| task.failed(fault))?;
+        self.shared.counters.processed.add(count as u64);
+        self.shared.counters.dropped.add(task.task.dropped() - dropped);
         match task.task.cached_changes() > self.shared.options.cache_entries_max {
             true => self.flush(id).await?,
             false => self.send(id).await?,

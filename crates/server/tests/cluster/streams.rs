@@ -248,10 +248,15 @@ async fn an_application_is_asked_and_paused_and_passes_over_what_it_cannot_read(
         assert!(has_counted(&handle, 1), "it reads on while it is paused");
         handle.resume();
         until("it goes on", async || has_counted(&handle, 3)).await;
+        assert_eq!(handle.metrics().tasks, 2 * PARTITIONS as usize);
         let unknown = handle.get::<String, i64>("sums", &"be".to_owned()).expect_err("there is none");
         assert!(unknown.to_string().contains("no store sums"), "{unknown}");
     };
     app.run_until(ask).await.expect("a clean stop");
+    let metrics = handle.metrics();
+    assert_eq!((metrics.tasks, metrics.unreadable), (0, 1));
+    // Each word is taken as a line, and again after it was regrouped.
+    assert!(metrics.processed > 2 * 3 * WORDS.len() as u64 && metrics.commits >= 2, "{metrics:?}");
     let mut dead = Consumer::new(client, ConsumerOptions::default());
     dead.assign("word-count-dead", 0, Start::Earliest).await.expect("it was made");
     let mut seen = Vec::new();
@@ -445,5 +450,7 @@ async fn windows_go_by_the_time_that_an_extractor_gives() {
     let wanted = BTreeMap::from([("0".to_owned(), vec![1, 2, 3, 4]), ("5".to_owned(), vec![1, 2])]);
     let all = async { assert_eq!(counts(&client, "words", 6).await, wanted) };
     let app = App::new("words", define, options(&cluster, &folder)).expect("a topology");
+    let handle = app.handle();
     app.run_until(all).await.expect("a clean stop");
+    assert_eq!(handle.metrics().dropped, 4);
 }

@@ -71,7 +71,9 @@ impl Worker {
     /// Has a task tell of the changes that it holds back, and sends them.
     pub(super) async fn flush(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
+        let dropped = task.task.dropped();
         task.task.flush(&self.globals, time::now()).map_err(|fault| task.failed(fault))?;
+        self.shared.counters.dropped.add(task.task.dropped() - dropped);
         self.send(id).await
     }
 
@@ -88,6 +90,7 @@ impl Worker {
     async fn send_dead_letters(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         for letter in std::mem::take(&mut task.dead) {
+            self.shared.counters.unreadable.add(1);
             let DeadLetter { topic, partition, offset, why, .. } = &letter;
             match &self.shared.options.unreadable {
                 Unreadable::Stop => {
@@ -143,6 +146,7 @@ impl Worker {
             }
         }
         self.tasks.values_mut().filter(|task| task.is_dirty).for_each(|task| task.keep());
+        self.shared.counters.commits.add(1);
         self.committed_at = Some(Instant::now());
         self.shared.stores.check()
     }

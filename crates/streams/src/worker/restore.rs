@@ -10,7 +10,6 @@ use client::{Consumer, ConsumerOptions, Isolation, OutOfRange, PartitionRecords,
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use topology::Incoming;
@@ -94,6 +93,6 @@ pub(super) fn take_changes(shared: &Shared, tasks: &mut Tasks, polled: Vec<Parti
         task.changelogs.insert(changelog, Offset(records.next_offset()));
         task.keep();
     }
-    shared.restored.fetch_add(count, Ordering::Relaxed);
+    shared.counters.restored.add(count);
     Ok(count)
 }
