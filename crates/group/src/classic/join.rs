@@ -61,24 +61,26 @@ pub(crate) fn join(
         return;
     }
     let id = groups.id(&request.group_id);
-    match groups.groups.get(&id) {
+    let tombstones = match groups.groups.get(&id) {
         Some(Group::Consumer(group, _)) if !group.is_empty() => {
             return consumer::classic::join(groups, &id, cx, request, effects);
         }
-        // A consumer group without members gives way; its offsets stay.
-        Some(Group::Consumer(group, _)) if request.member_id.is_empty() => {
-            group.tombstones(&id).into_iter().for_each(|record| effects.append_applied(record));
-            groups.groups.remove(&id);
-        }
-        Some(Group::Consumer(..)) => {
-            effects.reply(cx.ticket, Ok(join_error(ErrorCode::UnknownMemberId, &request.member_id)));
-            return;
-        }
+        Some(Group::Consumer(group, _)) => Some(group.tombstones(&id)),
+        Some(Group::Streams(group, _)) if group.is_empty() => Some(group.tombstones(&id)),
         Some(Group::Streams(..) | Group::Share(..)) => {
             effects.reply(cx.ticket, Ok(join_error(ErrorCode::InconsistentGroupProtocol, &request.member_id)));
             return;
         }
-        Some(Group::Classic(_)) | None => {}
+        Some(Group::Classic(_)) | None => None,
+    };
+    // A consumer or streams group without members gives way to a new member; its offsets stay.
+    if let Some(tombstones) = tombstones {
+        if !request.member_id.is_empty() {
+            effects.reply(cx.ticket, Ok(join_error(ErrorCode::UnknownMemberId, &request.member_id)));
+            return;
+        }
+        tombstones.into_iter().for_each(|record| effects.append_applied(record));
+        groups.groups.remove(&id);
     }
     let is_new = !groups.groups.contains_key(&id);
     if is_new {

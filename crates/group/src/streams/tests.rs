@@ -327,6 +327,21 @@ fn groups_of_other_kinds_keep_to_themselves() {
     assert_eq!(world.streams(&asked).unwrap_err().message, "Group classic is not a streams group.");
 }
 
+/// An application of Kafka Streams died at its start when a streams group of its name had been there before.
+#[test]
+fn an_empty_streams_group_gives_way_to_a_classic_one_and_its_offsets_stay() {
+    let mut world = World::with_image(at_once(), image(&[("t", 2), ("text", 2), ("by-word", 2), ("counts", 2)]));
+    world.told(&comes("a", "p"));
+    assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
+    world.streams(&beats("a", super::LEAVE)).expect("it leaves");
+    let stranger = world.join(&joining("stranger"));
+    assert_eq!(code(world.joined(stranger).error_code), ErrorCode::UnknownMemberId);
+    world.join_new(&joining(""));
+    world.reload();
+    assert!(matches!(world.shard.machine().group("g"), Some(Group::Classic(_))));
+    assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
+}
+
 #[test]
 fn r43_offsets_of_a_member_count_while_the_tasks_are_its() {
     let mut world = World::with_image(at_once(), image(&[("t", 2)]));
