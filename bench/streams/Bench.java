@@ -16,9 +16,10 @@ public class Bench {
     public static void main(String[] args) {
         var text = Serdes.String();
         var builder = new StreamsBuilder();
-        var records = builder.stream("bench-in", Consumed.with(text, text));
+        var isRestart = args[1].startsWith("bench-rows-");
+        var records = builder.stream(isRestart ? args[1] : "bench-in", Consumed.with(text, text));
         var counts = Produced.with(text, Serdes.Long());
-        switch (args[1]) {
+        switch (isRestart ? "count" : args[1]) {
             case "map" -> records.mapValues(value -> value.toUpperCase()).to("bench-out", Produced.with(text, text));
             case "count" -> records.groupByKey().count(Materialized.as("counts")).toStream().to("bench-out", counts);
             case "windowed" -> {
@@ -43,6 +44,7 @@ public class Bench {
         config.put("state.dir", System.getProperty("java.io.tmpdir") + "/bench-streams");
         config.put("default.key.serde", Serdes.StringSerde.class);
         config.put("default.value.serde", Serdes.StringSerde.class);
+        config.put("group.protocol", System.getProperty("group.protocol", "classic"));
         var streams = new KafkaStreams(builder.build(), config);
         Runtime.getRuntime().addShutdownHook(new Thread(streams::close));
         streams.start();

@@ -2,9 +2,12 @@
 //!
 //! `bench app ..` is ours. `bench measure ..` fills the topics and starts a command, with the arguments BOOTSTRAP
 //! OPERATION APPLICATION GUARANTEE after its own. It reads the process's CPU time and memory when its group has read
-//! everything. `bench/streams/run` does it for this one and for Kafka Streams in turn.
+//! everything. `bench restart ..` kills the command then, starts it again, and waits for its first result.
+//! `bench/streams/run` does both for this one and for Kafka Streams in turn.
 
 mod measure;
+mod process;
+mod restart;
 
 use std::time::Duration;
 use streams::topology::{Materialized, StreamsBuilder, TimeWindows};
@@ -12,10 +15,13 @@ use streams::{App, Error, Guarantee, Options};
 
 /// The records, the rows that they are joined with, and the results.
 const TOPICS: [&str; 3] = ["bench-in", "bench-table", "bench-out"];
+/// An operation that begins so counts the keys of the topic of its name.
+const ROWS: &str = "bench-rows-";
 
 fn define(operation: &str, builder: &StreamsBuilder) {
-    let records = builder.stream::<String, String>(TOPICS[0]);
-    match operation {
+    let is_restart = operation.starts_with(ROWS);
+    let records = builder.stream::<String, String>(if is_restart { operation } else { TOPICS[0] });
+    match if is_restart { "count" } else { operation } {
         "map" => records.map_values(|_, value| value.to_uppercase()).to(TOPICS[2]),
         "count" => records.group_by_key().count("counts").to_stream().to(TOPICS[2]),
         "windowed" => {
@@ -32,8 +38,8 @@ fn define(operation: &str, builder: &StreamsBuilder) {
 }
 
 fn usage() -> Error {
-    let usage =
-        "bench app BOOTSTRAP OPERATION APPLICATION GUARANTEE | bench measure BOOTSTRAP OPERATION RECORDS COMMAND..";
+    let usage = "bench app BOOTSTRAP OPERATION APPLICATION GUARANTEE | \
+                 bench measure BOOTSTRAP OPERATION RECORDS COMMAND.. | bench restart BOOTSTRAP ROWS COMMAND..";
     Error::Invalid(format!("usage: {usage}"))
 }
 
@@ -53,6 +59,9 @@ async fn main() -> Result<(), Error> {
         ["measure", bootstrap, operation, records, ref command @ ..] if !command.is_empty() => {
             let records = records.parse().map_err(|_| usage())?;
             measure::run(bootstrap, operation, records, command).await
+        }
+        ["restart", bootstrap, rows, ref command @ ..] if !command.is_empty() => {
+            restart::run(bootstrap, rows.parse().map_err(|_| usage())?, command).await
         }
         _ => Err(usage()),
     }

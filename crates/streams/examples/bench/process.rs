@@ -1,0 +1,76 @@
+//! The process of an application that is measured.
+
+use client::{Admin, GroupLag, Isolation};
+use std::process::{Child, Command};
+use std::time::Duration;
+use streams::Error;
+
+/// Ticks of `/proc/PID/stat` in a second; Linux tells programs no other number.
+const TICKS: f64 = 100.0;
+const LOOK: Duration = Duration::from_millis(20);
+
+pub(crate) struct Process {
+    child: Child,
+    name: String,
+    group: String,
+}
+
+/// An application id that no earlier run has had.
+pub(crate) fn new_group(operation: &str) -> String {
+    let now = std::time::SystemTime::UNIX_EPOCH.elapsed().map_or(0, |since| since.as_millis());
+    format!("bench-{operation}-{now}")
+}
+
+impl Process {
+    /// The last word of `command` is the guarantee.
+    pub(crate) fn start(command: &[&str], bootstrap: &str, operation: &str, group: &str) -> Result<Process, Error> {
+        let (name, words, guarantee) = (command[0], &command[1..command.len() - 1], command[command.len() - 1]);
+        let child = Command::new(name).args(words).args([bootstrap, operation, group, guarantee]).spawn();
+        let child = child.map_err(|error| Error::Invalid(format!("{name}: {error}")))?;
+        Ok(Process { child, name: name.to_owned(), group: group.to_owned() })
+    }
+
+    /// Waits until its group has committed the end of a topic.
+    pub(crate) async fn wait_until_read(&mut self, admin: &Admin, topic: &str) -> Result<(), Error> {
+        let mut looks = tokio::time::interval(LOOK);
+        while !self.has_read(admin, topic).await? {
+            if let Some(status) = self.child.try_wait().map_err(|error| self.failed(&error))? {
+                return Err(Error::Invalid(format!("{} has ended: {status}", self.name)));
+            }
+            looks.tick().await;
+        }
+        Ok(())
+    }
+
+    async fn has_read(&self, admin: &Admin, topic: &str) -> Result<bool, Error> {
+        let committed = admin.group_offsets(&self.group, Isolation::ReadUncommitted).await?;
+        let read = committed.into_iter().filter(|((read, _), _)| read == topic);
+        let lag = admin.group_lag(&read.map(|(place, known)| (place, Some(known.offset))).collect()).await?;
+        Ok(!lag.is_empty() && lag.values().all(|lag| GroupLag::records(lag).is_some_and(|records| records <= 0)))
+    }
+
+    /// Kills it with SIGKILL, and tells its CPU time and the most memory that it had.
+    pub(crate) fn kill(mut self) -> Result<String, Error> {
+        let read = |file: &str| std::fs::read_to_string(format!("/proc/{}/{file}", self.child.id()));
+        let cost = read("stat").and_then(|stat| Ok((cpu_seconds(&stat), peak_mib(&read("status")?))));
+        self.child.kill().and_then(|()| self.child.wait()).map_err(|error| self.failed(&error))?;
+        let (cpu, memory) = cost.map_err(|error| self.failed(&error))?;
+        Ok(format!("{cpu:>7.2} CPU s  {memory:>6.0} MiB"))
+    }
+
+    fn failed(&self, error: &std::io::Error) -> Error {
+        Error::Invalid(format!("{}: {error}", self.name))
+    }
+}
+
+/// User and system time in `/proc/PID/stat`.
+fn cpu_seconds(stat: &str) -> f64 {
+    let fields = stat.rsplit_once(')').map_or("", |(_, fields)| fields).split_whitespace();
+    fields.skip(11).take(2).filter_map(|ticks| ticks.parse::<f64>().ok()).sum::<f64>() / TICKS
+}
+
+/// The most memory that the process had, of `/proc/PID/status`.
+fn peak_mib(status: &str) -> f64 {
+    let line = status.lines().find_map(|line| line.strip_prefix("VmHWM:")).unwrap_or_default();
+    line.split_whitespace().next().and_then(|kib| kib.parse::<f64>().ok()).unwrap_or(0.0) / 1024.0
+}

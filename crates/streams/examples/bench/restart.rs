@@ -1,0 +1,32 @@
+//! Has a process count so many keys, kills it, starts it again, and waits for the next count of its first key.
+
+use crate::measure::{Results, fill, write};
+use crate::process::{Process, new_group};
+use crate::{ROWS, TOPICS};
+use client::{Admin, Client, ClientOptions, Isolation};
+use streams::Error;
+use tokio::time::Instant;
+
+pub(crate) async fn run(bootstrap: &str, rows: u64, command: &[&str]) -> Result<(), Error> {
+    let client = Client::connect(bootstrap, ClientOptions::default()).await?;
+    let (topic, group) = (format!("{ROWS}{rows}"), new_group("restart"));
+    fill(&client, &topic, rows, rows).await?;
+    fill(&client, TOPICS[2], 0, 1).await?;
+    let mut process = Process::start(command, bootstrap, &topic, &group)?;
+    process.wait_until_read(&Admin::new(client.clone()), &topic).await?;
+    let before = process.kill()?;
+    let mut results = Results::from_now(&client).await?;
+    write(&client, &topic, 0..1, rows).await?;
+    let begun = Instant::now();
+    let process = Process::start(command, bootstrap, &topic, &group)?;
+    let count = results.next().await;
+    let (first, cost) = (begun.elapsed().as_millis(), process.kill()?);
+    // Each run adds one record with the first key.
+    let (_, end) = client.offset_range(&topic, 0, Isolation::ReadUncommitted).await?;
+    let wanted = end.unsigned_abs() - rows + 1;
+    if count? != wanted.to_be_bytes() {
+        return Err(Error::Invalid(format!("the first result after the restart is not the count {wanted}")));
+    }
+    println!("{rows:>9} rows  counting {before}  restart {cost}  first result {first:>6} ms");
+    Ok(())
+}
