@@ -9,16 +9,20 @@ use record::RecordView;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use topology::{Fault, GlobalStores, Headers, Incoming, PartitionGroup, Task, Topology};
+use topology::{Fault, GlobalStores, Headers, Incoming, PartitionGroup, Task, Topology, Undecodable};
 
 /// A record that was read and waits: key and value stand one after the other.
 struct Waiting {
     offset: i64,
+    /// Its own timestamp. An extractor may give it another time.
+    timestamp: Timestamp,
     bytes: Box<[u8]>,
     /// Where the key ends, and whether there is one.
     key: Option<usize>,
     has_value: bool,
     headers: Headers,
+    /// Why its extractor could not read it.
+    timeless: Option<Box<Undecodable>>,
 }
 
 impl Waiting {
@@ -29,17 +33,19 @@ impl Waiting {
         bytes.extend_from_slice(value);
         Waiting {
             offset: record.offset.0,
+            timestamp: record.timestamp,
             bytes: bytes.into(),
             key: record.key.map(<[u8]>::len),
             has_value: record.value.is_some(),
             headers: headers_of(record),
+            timeless: None,
         }
     }
 
-    fn into_dead_letter(self, timestamp: Timestamp, topic: String, partition: i32, why: String) -> DeadLetter {
-        let Incoming { key, value, .. } = self.incoming(timestamp);
+    fn into_dead_letter(self, topic: String, partition: i32, why: String) -> DeadLetter {
+        let Incoming { key, value, .. } = self.incoming(self.timestamp);
         let (key, value) = (key.map(<[u8]>::to_vec), value.map(<[u8]>::to_vec));
-        let (offset, timestamp_ms) = (self.offset, timestamp.0);
+        let (offset, timestamp_ms) = (self.offset, self.timestamp.0);
         DeadLetter { topic, partition, offset, timestamp_ms, key, value, headers: self.headers, why }
     }
 
@@ -63,6 +69,8 @@ pub(crate) struct Input {
     pub(crate) topic: usize,
     pub(crate) name: Arc<str>,
     waiting: usize,
+    /// The bytes of the keys and values of the records that wait.
+    waiting_bytes: usize,
     /// The offset after the last record that was worked on.
     next: i64,
     /// The offset after the last record that was read.
@@ -74,11 +82,16 @@ pub(crate) struct Input {
 
 impl Input {
     pub(crate) fn new(topic: usize, name: Arc<str>, position: i64) -> Input {
-        Input { topic, name, waiting: 0, next: position, read_to: position, is_at_end: false, is_paused: false }
+        let (next, read_to) = (position, position);
+        Input { topic, name, waiting: 0, waiting_bytes: 0, next, read_to, is_at_end: false, is_paused: false }
     }
 
     pub(crate) fn waiting(&self) -> usize {
         self.waiting
+    }
+
+    pub(crate) fn waiting_bytes(&self) -> usize {
+        self.waiting_bytes
     }
 
     /// The offset to go on from after a commit.
@@ -111,11 +124,14 @@ impl ActiveTask {
     }
 
     /// Queues records of one of its topics.
-    pub(crate) fn take(&mut self, topic: usize, records: &PartitionRecords) -> Result<(), Error> {
+    pub(crate) fn take(&mut self, topology: &Topology, topic: usize, records: &PartitionRecords) -> Result<(), Error> {
         let Some(input) = self.inputs.iter_mut().find(|input| input.topic == topic) else { return Ok(()) };
         records.for_each(&mut |record| {
-            self.queue.add(topic, record.timestamp, Waiting::new(record));
+            let time = topology.time_of(topic, record.value, record.timestamp);
+            let waiting = Waiting { timeless: time.clone().err().map(Box::new), ..Waiting::new(record) };
             input.waiting += 1;
+            input.waiting_bytes += waiting.bytes.len();
+            self.queue.add(topic, time.unwrap_or(record.timestamp), waiting);
             ControlFlow::Continue(())
         })?;
         input.read_to = records.next_offset();
@@ -126,6 +142,11 @@ impl ActiveTask {
     /// (`max.task.idle.ms=0`).
     fn is_ready(&self) -> bool {
         self.inputs.iter().all(|input| input.waiting > 0 || input.is_at_end)
+    }
+
+    /// Whether a record waits whose turn has come.
+    pub(crate) fn has_work(&self) -> bool {
+        self.is_ready() && self.inputs.iter().any(|input| input.waiting > 0)
     }
 
     /// Whether it has something to work on, or to commit.
@@ -144,17 +165,22 @@ impl ActiveTask {
         let mut count = 0;
         while count < limit && self.is_ready() {
             let Some((topic, timestamp, record)) = self.queue.take_next() else { break };
-            let offset = record.offset;
-            match self.task.process(globals, topic, record.incoming(timestamp), now) {
+            let (offset, bytes) = (record.offset, record.bytes.len());
+            let outcome = match &record.timeless {
+                Some(why) => Err(Fault::Record(Undecodable::clone(why))),
+                None => self.task.process(globals, topic, record.incoming(timestamp), now),
+            };
+            match outcome {
                 Ok(()) => {}
                 Err(Fault::Record(why)) => {
                     let (topic, why) = (topology.topics()[topic].to_string(), why.to_string());
-                    self.dead.push(record.into_dead_letter(timestamp, topic, self.id.partition, why));
+                    self.dead.push(record.into_dead_letter(topic, self.id.partition, why));
                 }
                 Err(fault) => return Err(self.failed(fault)),
             }
             let input = self.inputs.iter_mut().find(|input| input.topic == topic).expect("its records were queued");
             (input.next, input.waiting) = (offset + 1, input.waiting - 1);
+            input.waiting_bytes -= bytes;
             count += 1;
         }
         self.is_dirty |= count > 0;

@@ -1,22 +1,23 @@
-//! An application: a topology, an id, and the threads that run it.
+//! An application: a topology, an id, and all that has to be there before it runs.
 
 use crate::error::Error;
+use crate::globals::Globals;
 use crate::handle::Handle;
 use crate::layout::Layout;
-use crate::options::{Options, StateOn};
+use crate::options::{GroupProtocol, Options, StateOn};
+use crate::patterns::Patterns;
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
+use crate::threads::{on_own_threads, on_this_thread};
 use crate::topics;
-use crate::worker::{Shared, Worker};
+use crate::worker::Shared;
 use client::{Admin, Client};
 use parking_lot::Mutex;
-use std::convert::Infallible;
 use std::future::Future;
+use std::pin::pin;
 use std::sync::Arc;
-use std::sync::atomic::AtomicU64;
-use std::thread::JoinHandle;
 use tokio::signal::unix::{SignalKind, signal};
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use topology::{StreamsBuilder, Topology};
 
 /// Runs a topology. Programs with the same application id share its work.
@@ -31,9 +32,11 @@ impl App {
     /// An application of what `define` defines. Its id names its group and the topics that it makes.
     ///
     /// # Errors
-    /// When the topology cannot run.
-    pub fn new(application: &str, define: impl FnOnce(&StreamsBuilder), options: Options) -> Result<App, Error> {
+    /// When the topology cannot run, or the options cannot work.
+    pub fn new(application: &str, define: impl FnOnce(&StreamsBuilder), mut options: Options) -> Result<App, Error> {
+        options.check()?;
         let topology = Topology::build(application, define)?;
+        options.group_protocol = options.group_protocol_for(&topology)?;
         Ok(App { application: application.to_owned(), topology, options, handle: Handle::new() })
     }
 
@@ -64,40 +67,8 @@ impl App {
     /// # Errors
     /// As [`App::run`].
     pub async fn run_until(self, stop: impl Future<Output = ()>) -> Result<(), Error> {
-        let handle = self.handle.clone();
         let client = Client::connect(&self.options.bootstrap, self.options.client.clone()).await?;
-        let shared = Arc::new(self.prepare(&client).await?);
-        let is_paused = handle.begin(&shared);
-        let threads = shared.options.threads.max(1);
-        let (stopping, stopped) = watch::channel(false);
-        let (ended, mut ends) = mpsc::channel(threads);
-        let start = |number| {
-            let (shared, is_paused, stopped) = (shared.clone(), is_paused.clone(), stopped.clone());
-            let work = async move || {
-                // Connections belong to the runtime of their thread.
-                let client = Client::connect(&shared.options.bootstrap, shared.options.client.clone()).await?;
-                Box::new(Worker::new(shared, number, is_paused, client).await?).run(stopped).await
-            };
-            start_thread(number, work, ended.clone())
-        };
-        let threads: Vec<JoinHandle<()>> = (0..threads).map(start).collect::<Result<_, _>>()?;
-        drop(ended);
-        let mut stop = std::pin::pin!(stop);
-        let (mut outcome, mut is_stopping) = (Ok(()), false);
-        loop {
-            tokio::select! {
-                () = &mut stop, if !is_stopping => {}
-                end = ends.recv() => match end {
-                    // One that cannot go on stops all: its tasks would fail elsewhere, too.
-                    Some(end) => outcome = outcome.and(end),
-                    None => break,
-                },
-            }
-            is_stopping = true;
-            stopping.send_replace(true);
-        }
-        let has_panicked = threads.into_iter().any(|thread| thread.join().is_err());
-        outcome.and(if has_panicked { Err(Error::State("a thread has panicked".to_owned())) } else { Ok(()) })
+        self.run_with(&client, stop, on_own_threads).await
     }
 
     /// Runs until `stop` is there on the calling thread, where many applications have room beside each other. Must live
@@ -105,84 +76,92 @@ impl App {
     ///
     /// # Errors
     /// As [`App::run`].
-    pub async fn run_beside_others(self, client: Client, stop: impl Future<Output = ()>) -> Result<(), Error> {
-        let handle = self.handle.clone();
-        let (stopping, stopped) = watch::channel(false);
-        // Boxed, since it ends before the work begins, which may rest for long.
-        let begin = Box::pin(async {
-            let shared = Arc::new(self.prepare(&client).await?);
-            let is_paused = handle.begin(&shared);
-            Worker::new(shared, 0, is_paused, client).await.map(Box::new)
-        });
-        let mut is_stopping = stopped.clone();
-        let work = async {
-            let worker = tokio::select! {
-                worker = begin => worker?,
-                _ = is_stopping.wait_for(|is_stopping| *is_stopping) => return Ok(()),
+    pub async fn run_beside_others(mut self, client: Client, stop: impl Future<Output = ()>) -> Result<(), Error> {
+        // Members of classic groups space their heartbeats out, so that a thousand of them cost next to nothing.
+        if self.options.group_protocol == GroupProtocol::Auto {
+            self.options.group_protocol = GroupProtocol::Classic;
+        }
+        let run = async |shared, stopping| on_this_thread(shared, client.clone(), stopping).await;
+        self.run_with(&client, stop, run).await
+    }
+
+    /// Has `run` work until its second argument turns true, and again whenever other topics match the patterns.
+    async fn run_with(
+        &self,
+        client: &Client,
+        stop: impl Future<Output = ()>,
+        run: impl AsyncFn(Arc<Shared>, watch::Sender<bool>) -> Result<(), Error>,
+    ) -> Result<(), Error> {
+        let App { application, topology, options, handle } = self;
+        let (patterns, state, mut stop) =
+            (Patterns { application, topology, options, client }, self.open_state()?, pin!(stop));
+        loop {
+            // Boxed, since it ends before the work begins, which may rest for long.
+            let shared = tokio::select! {
+                biased;
+                shared = Box::pin(self.prepare(&patterns, &state)) => Arc::new(shared?),
+                () = &mut stop => return Ok(()),
             };
-            worker.run(stopped).await
-        };
-        let stop = async {
-            stop.await;
+            handle.begin(&shared);
+            let (running, stopping) = (shared.topology.clone(), watch::Sender::new(false));
+            let mut work = pin!(run(shared, stopping.clone()));
+            let is_last = tokio::select! {
+                end = &mut work => return end,
+                () = &mut stop => true,
+                () = patterns.changed(&running) => false,
+            };
             stopping.send_replace(true);
-            std::future::pending::<Infallible>().await
-        };
-        tokio::select! {
-            end = work => end,
-            never = stop => match never {},
+            work.await?;
+            if is_last {
+                return Ok(());
+            }
+            // A handle may keep the old stores open for a moment, and they must have nothing left to write.
+            state.stores.write_out();
         }
     }
 
-    /// Makes what is missing.
-    async fn prepare(self, client: &Client) -> Result<Shared, Error> {
-        let App { application, topology, options, handle: _ } = self;
-        let topics: Vec<&str> = topology.topics().iter().map(|topic| &**topic).collect();
+    /// Makes the topics that are missing.
+    async fn prepare(&self, patterns: &Patterns<'_>, state: &State) -> Result<Shared, Error> {
+        let (topology, client, options) = (patterns.resolve().await?, patterns.client, &self.options);
+        let is_topic = |place: &usize| topology.patterns().all(|pattern| pattern != *place);
+        let topics: Vec<&str> =
+            (0..topology.topics().len()).filter(is_topic).map(|at| &*topology.topics()[at]).collect();
         let known = client.refresh_topics(&topics).await?;
         let layout = Layout::new(&topology, |topic| {
             known.topics.get(topic).and_then(|topic| i32::try_from(topic.partitions.len()).ok())
         })?;
-        let admin = Admin::new(client.clone());
-        let internal = topics::ensure(&admin, &known, &layout.internal, &options).await?;
-        let (folder, stores) = match &options.home {
-            Some(home) => (home.folder(), home.stores(&application)),
-            None => {
-                let folder = StateDir::take(&options.state_dir, &application)?;
-                let stores = match options.state_on {
-                    StateOn::Disk => Stores::on_disk(&folder.path().join("stores"))?,
-                    StateOn::Memory => Stores::in_memory(),
-                };
-                (Arc::new(folder), stores)
-            }
-        };
         Ok(Shared {
-            application,
+            application: self.application.clone(),
+            internal: topics::ensure(&Admin::new(client.clone()), &known, &layout.internal, options).await?,
+            globals: Globals::open(client, &topology, &layout, &state.stores, options.isolation()).await?,
             topology,
             layout,
-            options,
-            stores,
-            internal,
+            options: options.clone(),
+            stores: state.stores.clone(),
             running: Mutex::default(),
-            restored: AtomicU64::new(0),
-            folder,
+            counters: self.handle.counters.clone(),
+            is_paused: self.handle.is_paused(),
+            folder: state.folder.clone(),
         })
+    }
+
+    fn open_state(&self) -> Result<State, Error> {
+        if let Some(home) = &self.options.home {
+            return Ok(State { stores: Arc::new(home.stores(&self.application)), folder: home.folder() });
+        }
+        let folder = StateDir::take(&self.options.state_dir, &self.application)?;
+        let stores = match self.options.state_on {
+            StateOn::Disk => Stores::on_disk(&folder.path().join("stores"), self.options.memory())?,
+            StateOn::Memory => Stores::in_memory(),
+        };
+        Ok(State { stores: Arc::new(stores), folder: Arc::new(folder) })
     }
 }
 
-/// Each worker has a thread with a runtime of its own, so that a long computation holds up nothing else.
-fn start_thread(
-    number: usize,
-    worker: impl AsyncFnOnce() -> Result<(), Error> + Send + 'static,
-    ended: mpsc::Sender<Result<(), Error>>,
-) -> Result<JoinHandle<()>, Error> {
-    let failed = |error: std::io::Error| Error::State(format!("cannot start a thread: {error}"));
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
-    let work = move || {
-        let end = tokio::task::LocalSet::new().block_on(&runtime, worker());
-        if ended.blocking_send(end).is_err() {
-            tracing::debug!("nobody waits for the end of thread {number}");
-        }
-    };
-    std::thread::Builder::new().name(format!("streams-{number}")).spawn(work).map_err(failed)
+/// The stores stand first, so that they are closed before their folder is given up.
+struct State {
+    stores: Arc<Stores>,
+    folder: Arc<StateDir>,
 }
 
 #[cfg(test)]

@@ -3,12 +3,16 @@
 use crate::dead_letters::Unreadable;
 use crate::error::Error;
 use crate::home::Home;
-use client::{ClientOptions, Start};
+use crate::memory::{self, Memory};
+use client::{ClientOptions, Isolation, Start};
 use config::Properties;
 use net::ClientSecurity;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use topology::Topology;
+
+const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 
 /// How often a record counts (`processing.guarantee`).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -18,6 +22,20 @@ pub enum Guarantee {
     ExactlyOnce,
     /// Once, and again after a failure. Results are seen without waiting for a commit.
     AtLeastOnce,
+}
+
+/// The kind of group in which instances share their tasks (`group.protocol`).
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub enum GroupProtocol {
+    /// A streams group where that can be, else a classic one; the log says why. It is a classic one also when
+    /// [`Options::standbys`] or [`Options::session_timeout`] is set, since a streams group has these among its own
+    /// configs, and for an application that has a pattern or runs beside others.
+    #[default]
+    Auto,
+    /// A streams group (KIP-1071): the coordinator shares the tasks out.
+    Streams,
+    /// A consumer group of the classic protocol, which every Kafka has: one of the members shares the tasks out.
+    Classic,
 }
 
 /// Where the state of tasks stands.
@@ -37,6 +55,8 @@ pub struct Options {
     pub bootstrap: String,
     /// `processing.guarantee`.
     pub guarantee: Guarantee,
+    /// `group.protocol`.
+    pub group_protocol: GroupProtocol,
     /// `commit.interval.ms`: the least time between two commits. The first record after a rest is committed at once.
     pub commit_interval: Duration,
     /// `num.stream.threads`.
@@ -54,11 +74,16 @@ pub struct Options {
     /// `auto.offset.reset`: where reading begins, and where it goes on when records that were not read yet are gone.
     /// `None` begins with the first record, and stops rather than leave any out.
     pub start: Option<Start>,
+    /// `metadata.max.age.ms`: how often an application with a pattern looks for topics that match it.
+    pub metadata_max_age: Duration,
     /// `session.timeout.ms`: others take the tasks of a process that was silent for so long.
     pub session_timeout: Duration,
     /// `statestore.cache.max.entries`: changed rows that a task holds back until a commit, which tells only of the last
     /// change. 0 tells of every change.
     pub cache_entries_max: usize,
+    /// `memory.max.bytes`: the memory for rows and records, of all stores and threads together; at least 1 MiB. State
+    /// on [`StateOn::Memory`] comes on top of it. The stores in a [`Home`] share the default with each other.
+    pub memory_bytes_max: usize,
     /// The fate of a record that cannot be read (`deserialization.exception.handler`).
     pub unreadable: Unreadable,
     /// `num.standby.replicas`: other processes that keep the state of each task up to date, to go on with it at once.
@@ -72,6 +97,7 @@ impl Default for Options {
         Options {
             bootstrap: "localhost:9092".to_owned(),
             guarantee: Guarantee::default(),
+            group_protocol: GroupProtocol::default(),
             commit_interval: Duration::from_millis(100),
             threads: 1,
             state_on: StateOn::default(),
@@ -80,8 +106,10 @@ impl Default for Options {
             replication_factor: None,
             topic_configs: BTreeMap::new(),
             start: None,
-            session_timeout: Duration::from_secs(45),
+            metadata_max_age: Duration::from_secs(10),
+            session_timeout: SESSION_TIMEOUT,
             cache_entries_max: 10_000,
+            memory_bytes_max: memory::DEFAULT_BYTES,
             unreadable: Unreadable::default(),
             standbys: 0,
             client: ClientOptions::default(),
@@ -122,6 +150,45 @@ impl Options {
         Ok(options)
     }
 
+    /// Refuses options that cannot work.
+    pub(crate) fn check(&self) -> Result<(), Error> {
+        if self.memory_bytes_max < memory::BYTES_MIN {
+            let (given, least) = (self.memory_bytes_max, memory::BYTES_MIN);
+            return Err(Error::Invalid(format!("memory.max.bytes is {given}, and has to be at least {least}")));
+        }
+        Ok(())
+    }
+
+    /// The kind of group that can run this topology with these options.
+    pub(crate) fn group_protocol_for(&self, topology: &Topology) -> Result<GroupProtocol, Error> {
+        let why = if topology.patterns().next().is_some() {
+            "a streams group takes no topics by pattern"
+        } else if self.standbys > 0 {
+            "a streams group has its own streams.num.standby.replicas, and does not take num.standby.replicas"
+        } else if self.session_timeout != SESSION_TIMEOUT {
+            "a streams group has its own streams.session.timeout.ms, and does not take session.timeout.ms"
+        } else {
+            return Ok(self.group_protocol);
+        };
+        match self.group_protocol {
+            GroupProtocol::Streams => return Err(Error::Invalid(format!("{why}; leave that or group.protocol out"))),
+            GroupProtocol::Auto => tracing::info!("the group is a classic one: {why}"),
+            GroupProtocol::Classic => {}
+        }
+        Ok(GroupProtocol::Classic)
+    }
+
+    pub(crate) fn memory(&self) -> Memory {
+        Memory { bytes_max: self.memory_bytes_max, threads: self.threads.max(1) }
+    }
+
+    pub(crate) fn isolation(&self) -> Isolation {
+        match self.guarantee {
+            Guarantee::ExactlyOnce => Isolation::ReadCommitted,
+            Guarantee::AtLeastOnce => Isolation::ReadUncommitted,
+        }
+    }
+
     fn set(&mut self, name: &str, value: &str) -> Result<(), Error> {
         let wrong = |wanted: &str| Error::Invalid(format!("{name} is `{value}`, and has to be {wanted}"));
         let number = || value.parse::<u64>().map_err(|_| wrong("a number"));
@@ -132,6 +199,13 @@ impl Options {
                     "exactly_once_v2" | "exactly_once" => Guarantee::ExactlyOnce,
                     "at_least_once" => Guarantee::AtLeastOnce,
                     _ => return Err(wrong("exactly_once_v2 or at_least_once")),
+                }
+            }
+            "group.protocol" => {
+                self.group_protocol = match &*value.to_lowercase() {
+                    "streams" => GroupProtocol::Streams,
+                    "classic" => GroupProtocol::Classic,
+                    _ => return Err(wrong("streams or classic")),
                 }
             }
             "commit.interval.ms" => self.commit_interval = Duration::from_millis(number()?),
@@ -149,11 +223,13 @@ impl Options {
                     _ => return Err(wrong("earliest, latest or none")),
                 }
             }
+            "metadata.max.age.ms" => self.metadata_max_age = Duration::from_millis(number()?),
             "session.timeout.ms" => self.session_timeout = Duration::from_millis(number()?),
             "statestore.cache.max.bytes" if number()? == 0 => self.cache_entries_max = 0,
             "statestore.cache.max.entries" => {
                 self.cache_entries_max = value.parse().map_err(|_| wrong("a number of rows"))?;
             }
+            "memory.max.bytes" => self.memory_bytes_max = value.parse().map_err(|_| wrong("a number of bytes"))?,
             "num.standby.replicas" => self.standbys = value.parse().map_err(|_| wrong("a number of replicas"))?,
             "errors.dead.letter.queue.topic.name" => self.unreadable = Unreadable::DeadLetter(Some(value.to_owned())),
             "deserialization.exception.handler" | "default.deserialization.exception.handler" => {
@@ -178,7 +254,7 @@ impl Options {
 
 #[cfg(test)]
 mod tests {
-    use super::{Guarantee, Options};
+    use super::{GroupProtocol, Guarantee, Options, Topology};
     use config::Properties;
     use std::time::Duration;
 
@@ -193,6 +269,26 @@ mod tests {
         assert_eq!((options.commit_interval, options.replication_factor), (Duration::from_millis(250), None));
         assert!(options.client.channel.security.is_some());
         assert_eq!((options.topic_configs["min.insync.replicas"].as_str(), options.cache_entries_max), ("2", 0));
+    }
+
+    #[test]
+    fn what_a_streams_group_cannot_do_gets_a_classic_one_or_is_refused() {
+        let plain = Topology::build("app", |builder| builder.stream::<String, String>("in").to("out"));
+        let pattern = Topology::build("app", |builder| builder.stream_matching::<String, String>("in.*").to("out"));
+        let (plain, pattern) = (plain.expect("a topology"), pattern.expect("a topology"));
+        assert_eq!(Options::default().group_protocol_for(&plain).ok(), Some(GroupProtocol::Auto));
+        for (text, topology, word) in [
+            ("", &pattern, "pattern"),
+            ("num.standby.replicas=1", &plain, "streams.num.standby.replicas"),
+            ("session.timeout.ms=6000", &plain, "streams.session.timeout.ms"),
+        ] {
+            let protocol = |more: &str| {
+                Options::from_properties(&Properties::parse(&format!("{text}\n{more}")))?.group_protocol_for(topology)
+            };
+            assert_eq!(protocol("").ok(), Some(GroupProtocol::Classic));
+            let refused = protocol("group.protocol=streams").expect_err("it is refused").to_string();
+            assert!(refused.contains(word), "{refused}");
+        }
     }
 
     #[test]

@@ -8,6 +8,8 @@ use crate::source::TypedSource;
 use crate::state::{GlobalState, KeyValueState, VersionedState};
 use crate::table_source::{Keeps, SourceTable};
 use crate::window::millis;
+use base::Timestamp;
+use regex::Regex;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
@@ -99,6 +101,20 @@ impl StreamsBuilder {
         KStream::new(&self.graph, operator, name.clone(), BTreeSet::from([name]), keys, false)
     }
 
+    /// The records of all topics whose whole name matches a regular expression, also of those that are made later. A
+    /// topic that the topology names, or that an earlier pattern matches, is left out.
+    #[must_use]
+    pub fn stream_matching<K: Datum, V: Value>(&self, pattern: &str) -> KStream<K, V> {
+        let (name, mut graph) = (name_of_pattern(pattern), self.graph.borrow_mut());
+        let place = graph.topic(&name, false);
+        match Regex::new(pattern).and_then(|_| Regex::new(&format!("^(?:{pattern})$"))) {
+            Ok(whole) => drop(graph.patterns.insert(place, whole)),
+            Err(error) => graph.fail(format!("the pattern of topics is no regular expression: {error}")),
+        }
+        drop(graph);
+        self.stream(&name)
+    }
+
     /// The records of a topic as rows: each replaces the one before with its key, and one without a value deletes it.
     #[must_use]
     pub fn table<K: Datum, V: Datum>(&self, topic: &str) -> KTable<K, V> {
@@ -168,6 +184,16 @@ impl StreamsBuilder {
         GlobalKTable { view: Arc::new(GlobalState(rows)) }
     }
 
+    /// Takes the time of each record of a topic, or of a pattern's topics, from its value. `extract` is given the
+    /// value and the record's timestamp, and gives the time; both are milliseconds since 1970.
+    ///
+    /// A record without a value keeps its timestamp. One with a time below 0, or with a value of another type,
+    /// counts as one that cannot be read.
+    pub fn timestamp_extractor<V: Datum>(&self, topic: &str, extract: impl Fn(&V, i64) -> i64 + Send + Sync + 'static) {
+        let extract = move |value: &[u8], Timestamp(own)| Ok(Timestamp(extract(&V::decode(value)?, own)));
+        self.graph.borrow_mut().extractors.insert(topic.to_owned(), Arc::new(extract));
+    }
+
     /// A store for operators of one's own: [`KStream::process`].
     #[must_use]
     pub fn key_value_store<K: Datum, V: Datum>(&self, name: &str) -> crate::KeyValueStore<K, V> {
@@ -176,4 +202,9 @@ impl StreamsBuilder {
         graph.add(&[ROOT], name, Traits::default(), |_| {});
         crate::KeyValueStore(rows)
     }
+}
+
+/// Stands for a pattern among the names of topics, none of which has a slash.
+pub(crate) fn name_of_pattern(pattern: &str) -> String {
+    format!("/{pattern}/")
 }

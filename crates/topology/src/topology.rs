@@ -2,20 +2,32 @@
 
 use crate::PunctuationType;
 use crate::StreamsBuilder;
+use crate::builder::name_of_pattern;
+use crate::datum::Undecodable;
 use crate::graph::{Graph, Invalid, Node, Role, Scheduled, StoreKind, StoreSpec, Topic};
+use crate::source::Extractor;
+use base::Timestamp;
+use regex::Regex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
 /// The work of an application on its topics. Tasks are made from it, in any number and on any thread.
+#[derive(Clone)]
 pub struct Topology {
-    pub(crate) nodes: Vec<Node>,
-    pub(crate) schedules: Vec<Scheduled>,
+    pub(crate) nodes: Arc<[Node]>,
+    pub(crate) schedules: Arc<[Scheduled]>,
     /// The sub-topology of each node.
     groups: Vec<usize>,
     pub(crate) stores: Vec<StoreSpec>,
     pub(crate) topics: Vec<Arc<str>>,
     undecorated: Vec<Topic>,
+    /// By their places in `topics`.
+    patterns: BTreeMap<usize, Regex>,
+    /// The place of each topic that a pattern matches, with that of the pattern.
+    matched: BTreeMap<usize, usize>,
+    /// By the place of the topic or the pattern.
+    extractors: BTreeMap<usize, Extractor>,
     pub(crate) clocks: usize,
     copartitioned: Vec<BTreeSet<String>>,
 }
@@ -69,17 +81,79 @@ impl Topology {
         };
         Ok(Arc::new(Topology {
             groups: group(&nodes),
-            nodes,
-            schedules,
+            extractors: place_extractors(&graph, &nodes)?,
+            nodes: nodes.into(),
+            schedules: schedules.into(),
             stores: graph.stores.clone(),
             topics: graph.topics.iter().map(decorate).collect(),
             undecorated: graph.topics.clone(),
+            patterns: graph.patterns.clone(),
+            matched: BTreeMap::new(),
             clocks: graph.clocks,
             copartitioned: graph.copartitioned.clone(),
         }))
     }
 
-    /// The names of topics by their places. [`Topology::subtopologies`] says which of them are read and written.
+    /// The same topology where these topics exist: it reads those that its patterns match, too.
+    #[must_use]
+    pub fn with_topics<'n>(&self, names: impl IntoIterator<Item = &'n str>) -> Arc<Topology> {
+        let mut with = self.clone();
+        for name in names {
+            let Some(pattern) = self.pattern_of(name) else { continue };
+            if with.topics.iter().all(|known| **known != *name) {
+                with.matched.insert(with.topics.len(), pattern);
+                with.topics.push(name.into());
+                with.undecorated.push(Topic { name: name.to_owned(), internal: false });
+            }
+        }
+        Arc::new(with)
+    }
+
+    /// The places of its patterns in [`Topology::topics`].
+    pub fn patterns(&self) -> impl Iterator<Item = usize> {
+        self.patterns.keys().copied()
+    }
+
+    /// The places of the topics that are read for a place: those that a pattern matches, or else the topic itself.
+    #[must_use]
+    pub fn topics_at(&self, place: usize) -> Vec<usize> {
+        if !self.patterns.contains_key(&place) {
+            return vec![place];
+        }
+        self.matched.iter().filter(|(_, pattern)| **pattern == place).map(|(topic, _)| *topic).collect()
+    }
+
+    /// The sub-topology whose pattern matches a topic, whether or not the topic is known to exist.
+    #[must_use]
+    pub fn subtopology_matching(&self, topic: &str) -> Option<usize> {
+        let pattern = self.pattern_of(topic)?;
+        let reads = |node: &Node| matches!(node.role, Role::Source { topic, .. } if topic == pattern);
+        self.nodes.iter().position(reads).map(|node| self.groups[node])
+    }
+
+    /// The time of a record of the topic at this place: its timestamp, unless the topic has an extractor. Tasks are
+    /// given records with this time, and in its order.
+    ///
+    /// # Errors
+    /// When the extractor cannot read the value.
+    pub fn time_of(&self, topic: usize, value: Option<&[u8]>, timestamp: Timestamp) -> Result<Timestamp, Undecodable> {
+        match (self.extractors.get(&self.source_of(topic)), value) {
+            (Some(extract), Some(value)) => extract(value, timestamp),
+            _ => Ok(timestamp),
+        }
+    }
+
+    fn pattern_of(&self, topic: &str) -> Option<usize> {
+        self.patterns.iter().find(|(_, pattern)| pattern.is_match(topic)).map(|(place, _)| *place)
+    }
+
+    /// The place under which the source of a topic is known: that of its pattern, or its own.
+    pub(crate) fn source_of(&self, topic: usize) -> usize {
+        self.matched.get(&topic).copied().unwrap_or(topic)
+    }
+
+    /// The names of topics by their places. [`Topology::subtopologies`] says which of them are read and written. A
+    /// pattern stands here between slashes.
     #[must_use]
     pub fn topics(&self) -> &[Arc<str>] {
         &self.topics
@@ -118,8 +192,8 @@ impl Topology {
             stores.extend(&node.stores);
             match &node.role {
                 Role::Source { topic, .. } => {
-                    topics.insert(&node.name, *topic);
-                    found.sources.push(*topic);
+                    topics.insert(&node.name, self.topics_at(*topic));
+                    found.sources.extend(self.topics_at(*topic));
                 }
                 Role::GlobalSource { topic } => {
                     found.sources.push(*topic);
@@ -134,7 +208,8 @@ impl Topology {
             Store { name, kind, changelog }
         };
         found.stores = stores.iter().map(store).collect();
-        let together = |names: &BTreeSet<String>| names.iter().filter_map(|name| topics.get(name).copied()).collect();
+        let together =
+            |names: &BTreeSet<String>| names.iter().filter_map(|name| topics.get(name)).flatten().copied().collect();
         found.copartitioned =
             self.copartitioned.iter().map(together).filter(|group: &Vec<usize>| group.len() > 1).collect();
         found
@@ -147,6 +222,20 @@ impl Topology {
     pub(crate) fn nodes_of(&self, subtopology: usize) -> impl Iterator<Item = usize> {
         self.groups.iter().enumerate().filter(move |(_, group)| **group == subtopology).map(|(node, _)| node)
     }
+}
+
+fn place_extractors(graph: &Graph, nodes: &[Node]) -> Result<BTreeMap<usize, Extractor>, Invalid> {
+    let sources =
+        nodes.iter().filter_map(|node| if let Role::Source { topic, .. } = node.role { Some(topic) } else { None });
+    let place = |(name, extractor): (&String, &Extractor)| {
+        let names = [name.clone(), name_of_pattern(name)];
+        let found =
+            sources.clone().find(|&topic| !graph.topics[topic].internal && names.contains(&graph.topics[topic].name));
+        let unread =
+            || Invalid(format!("{name} has a timestamp extractor, and no stream or table reads it; check the name"));
+        Ok((found.ok_or_else(unread)?, extractor.clone()))
+    };
+    graph.extractors.iter().map(place).collect()
 }
 
 fn check_stores(graph: &Graph) -> Result<(), Invalid> {
@@ -214,6 +303,10 @@ impl Topology {
         };
         let name = &node.name;
         match &node.role {
+            Role::Source { topic, .. } if self.patterns.contains_key(topic) => {
+                let between_slashes = &self.topics[*topic];
+                writeln!(f, "    Source: {name} (topics: {})", &between_slashes[1..between_slashes.len() - 1])?;
+            }
             Role::Source { topic, .. } | Role::GlobalSource { topic } => {
                 writeln!(f, "    Source: {name} (topics: [{}])", self.undecorated[*topic].name)?;
             }

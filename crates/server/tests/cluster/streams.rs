@@ -9,8 +9,8 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use streams::topology::StreamsBuilder;
-use streams::{App, Error, Handle, Options};
+use streams::topology::{StreamsBuilder, TimeWindows};
+use streams::{App, Error, GroupProtocol, Handle, Options};
 use testing::Scratch;
 
 #[path = "../../../streams/examples/word_count.rs"]
@@ -22,6 +22,12 @@ const ALONE: [(&str, &str); 3] = [
     ("offsets.topic.replication.factor", "1"),
     ("transaction.state.log.replication.factor", "1"),
     ("transaction.state.log.min.isr", "1"),
+];
+/// Members of streams groups hear of changes soon.
+const QUICK: [(&str, &str); 3] = [
+    ("group.streams.min.heartbeat.interval.ms", "100"),
+    ("group.streams.heartbeat.interval.ms", "100"),
+    ("group.streams.assignment.interval.ms", "0"),
 ];
 const PARTITIONS: i32 = 2;
 const WORDS: [&str; 5] = ["to", "be", "or", "not", "question"];
@@ -53,25 +59,39 @@ async fn begin(name: &str, results: &str) -> (Cluster, Client) {
 
 /// The same, whose new groups let their first member wait for others.
 async fn begin_with(name: &str, results: &str, delay_ms: &'static str) -> (Cluster, Client) {
-    let configs = [&ALONE[..], &[("group.initial.rebalance.delay.ms", delay_ms)]].concat();
+    let delays =
+        [("group.initial.rebalance.delay.ms", delay_ms), ("group.streams.initial.rebalance.delay.ms", delay_ms)];
+    begin_of(name, results, &delays).await
+}
+
+async fn begin_of(name: &str, results: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Client) {
+    let configs = [&ALONE[..], &QUICK, configs].concat();
     let cluster = Cluster::start_with(name, 1, 1, &configs);
     cluster.wait_ready().await;
     let client = client(&cluster).await;
     for topic in ["lines", results] {
-        let topic = NewTopic { name: topic.to_owned(), partitions: Some(PARTITIONS), ..NewTopic::default() };
-        Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
+        make(&client, topic).await;
     }
     (cluster, client)
 }
 
+async fn make(client: &Client, topic: &str) {
+    let topic = NewTopic { name: topic.to_owned(), partitions: Some(PARTITIONS), ..NewTopic::default() };
+    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
+}
+
 /// Writes each word so many times.
 async fn write(client: &Client, times: i32) {
+    write_to(client, "lines", times).await;
+}
+
+async fn write_to(client: &Client, topic: &str, times: i32) {
     let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
     for at in 0..times {
         for word in WORDS {
             let (partition, value) = (Some(at % PARTITIONS), Some(word.as_bytes()));
             let record = ToSend { partition, value, timestamp_ms: 1, ..ToSend::default() };
-            producer.send("lines", &record).await.expect("it is taken");
+            producer.send(topic, &record).await.expect("it is taken");
         }
     }
     producer.flush().await.expect("all are written");
@@ -106,6 +126,11 @@ fn each_up_to(times: i64) -> BTreeMap<String, Vec<i64>> {
 
 #[tokio::test]
 async fn a_record_counts_once_when_its_application_dies_and_when_its_state_is_lost() {
+    tokio::join!(die_and_lose_state(GroupProtocol::Streams), die_and_lose_state(GroupProtocol::Classic));
+}
+
+async fn die_and_lose_state(group_protocol: GroupProtocol) {
+    let options = |cluster: &Cluster, folder: &Path| Options { group_protocol, ..options(cluster, folder) };
     let (cluster, client) = begin("streams-once", "counts-of-words").await;
     let (first, second) = (Scratch::new("streams-state"), Scratch::new("streams-state"));
     write(&client, 100).await;
@@ -130,6 +155,11 @@ async fn a_record_counts_once_when_its_application_dies_and_when_its_state_is_lo
 /// Its first result came after the three seconds that a new group waits for members.
 #[tokio::test]
 async fn an_application_works_before_its_group_answers() {
+    tokio::join!(work_alone(GroupProtocol::Streams), work_alone(GroupProtocol::Classic));
+}
+
+async fn work_alone(group_protocol: GroupProtocol) {
+    let options = |cluster: &Cluster, folder: &Path| Options { group_protocol, ..options(cluster, folder) };
     let (cluster, client) = begin_with("streams-alone", "counts-of-words", "3600000").await;
     let folder = Scratch::new("streams-state");
     for times in [10, 20] {
@@ -140,13 +170,18 @@ async fn an_application_works_before_its_group_answers() {
         app.run_until(all).await.expect("a clean stop");
         assert_eq!(told, each_up_to(times as i64));
     }
-    // It has left the group, which has never answered it.
+    // It has left the group, which has never given it tasks.
     let group = Admin::new(client).describe_group("words", false).await.expect("it waits for members");
     assert_eq!(group.members, []);
 }
 
 #[tokio::test]
 async fn records_count_once_when_others_join_one_that_works_alone() {
+    tokio::join!(join_one_that_is_alone(GroupProtocol::Streams), join_one_that_is_alone(GroupProtocol::Classic));
+}
+
+async fn join_one_that_is_alone(group_protocol: GroupProtocol) {
+    let options = |cluster: &Cluster, folder: &Path| Options { group_protocol, ..options(cluster, folder) };
     let (cluster, client) = begin_with("streams-joined", "counts-of-words", "2000").await;
     let folders = [Scratch::new("streams-state"), Scratch::new("streams-state")];
     let start = |folder| App::new("words", count_words(usize::MAX), options(&cluster, folder)).expect("a topology");
@@ -213,10 +248,15 @@ async fn an_application_is_asked_and_paused_and_passes_over_what_it_cannot_read(
         assert!(has_counted(&handle, 1), "it reads on while it is paused");
         handle.resume();
         until("it goes on", async || has_counted(&handle, 3)).await;
+        assert_eq!(handle.metrics().tasks, 2 * PARTITIONS as usize);
         let unknown = handle.get::<String, i64>("sums", &"be".to_owned()).expect_err("there is none");
         assert!(unknown.to_string().contains("no store sums"), "{unknown}");
     };
     app.run_until(ask).await.expect("a clean stop");
+    let metrics = handle.metrics();
+    assert_eq!((metrics.tasks, metrics.unreadable), (0, 1));
+    // Each word is taken as a line, and again after it was regrouped.
+    assert!(metrics.processed > 2 * 3 * WORDS.len() as u64 && metrics.commits >= 2, "{metrics:?}");
     let mut dead = Consumer::new(client, ConsumerOptions::default());
     dead.assign("word-count-dead", 0, Start::Earliest).await.expect("it was made");
     let mut seen = Vec::new();
@@ -259,4 +299,158 @@ async fn a_process_with_copies_goes_on_with_the_tasks_of_another() {
     let (one, other) = tokio::join!(one.run_until(first_ends), other.run_until(story));
     one.and(other).expect("clean stops");
     assert_eq!(counts(&client, "counts-of-words", WORDS.len() * 20).await, each_up_to(20));
+}
+
+/// Replaces each word by its length, which a global table has.
+fn look_up_lengths(builder: &StreamsBuilder) {
+    let lengths = builder.global_table_in::<String, i64>("lengths", "rows");
+    let words = builder.stream::<String, String>("lines").select_key(|_, word| Some(word.clone()));
+    words.join_global_table(&lengths, |_, word| Some(word.clone()), |_, length| *length).to("words");
+}
+
+#[tokio::test]
+async fn a_global_table_is_read_once_for_all_threads_and_not_again_after_a_restart() {
+    let (cluster, client) = begin("streams-global", "words").await;
+    make(&client, "lengths").await;
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    for word in WORDS {
+        let (key, value) = (Some(word.as_bytes()), (word.len() as i64).to_be_bytes());
+        let record = ToSend { key, value: Some(&value), timestamp_ms: 1, ..ToSend::default() };
+        producer.send("lengths", &record).await.expect("it is taken");
+    }
+    producer.flush().await.expect("all are written");
+    let folder = Scratch::new("streams-state");
+    for (times, read) in [(1, WORDS.len() as u64), (2, 0)] {
+        write(&client, 1).await;
+        let options = Options { threads: 2, memory_bytes_max: 1024 * 1024, ..options(&cluster, &folder) };
+        let app = App::new("lengths", look_up_lengths, options).expect("a topology");
+        let handle = app.handle();
+        let story = async {
+            assert_eq!(counts(&client, "words", WORDS.len() * times).await["question"], vec![8; times]);
+            assert_eq!(handle.get::<String, i64>("rows", &"not".to_owned()).expect("it is here"), Some(3));
+            assert_eq!(handle.restored(), read);
+        };
+        app.run_until(story).await.expect("a clean stop");
+    }
+}
+
+/// The other threads went on, and the application never told of the panic.
+#[tokio::test]
+async fn a_panic_in_one_thread_ends_the_application() {
+    let (cluster, client) = begin("streams-panic", "counts-of-words").await;
+    let folder = Scratch::new("streams-state");
+    write(&client, 1).await;
+    let app = App::new("words", count_words(0), Options { threads: 2, ..options(&cluster, &folder) });
+    let died = tokio::time::timeout(PATIENCE, app.expect("a topology").run_until(std::future::pending())).await;
+    assert!(matches!(&died, Ok(Err(Error::State(why))) if why.contains("panicked")), "{died:?}");
+}
+
+/// Whether the group is of this type, and each of so many members has partitions.
+async fn is_shared(client: &Client, kind: &str, members: usize) -> bool {
+    let Ok(group) = Admin::new(client.clone()).describe_group("words", false).await else { return false };
+    let at_work = group.members.iter().filter(|member| member.assignment.as_ref().is_some_and(|has| !has.is_empty()));
+    group.group_type == kind && at_work.count() == members
+}
+
+/// Runs one instance, and then one with the default protocol beside it, until both work in a group of this type.
+async fn share_work(cluster: &Cluster, client: &Client, first: GroupProtocol, kind: &str, before: usize) {
+    let folders = [Scratch::new("streams-state"), Scratch::new("streams-state")];
+    let start = |group_protocol, folder| {
+        let options = Options { group_protocol, ..options(cluster, folder) };
+        App::new("words", count_words(usize::MAX), options).expect("a topology")
+    };
+    let work = async |members: usize| {
+        write(client, 5).await;
+        until("the tasks are shared", async || is_shared(client, kind, members).await).await;
+        write(client, 5).await;
+        let times = before + 10 * members;
+        assert_eq!(counts(client, "counts-of-words", WORDS.len() * times).await, each_up_to(times as i64));
+    };
+    let story = async {
+        work(1).await;
+        start(GroupProtocol::Auto, &folders[1]).run_until(work(2)).await.expect("a clean stop");
+    };
+    start(first, &folders[0]).run_until(story).await.expect("a clean stop");
+}
+
+#[tokio::test]
+async fn a_group_stays_classic_while_it_has_such_members_and_then_becomes_a_streams_group() {
+    let (cluster, client) = begin("streams-kinds", "counts-of-words").await;
+    share_work(&cluster, &client, GroupProtocol::Classic, "classic", 0).await;
+    share_work(&cluster, &client, GroupProtocol::Auto, "streams", 20).await;
+}
+
+#[tokio::test]
+async fn a_broker_without_streams_groups_gets_a_classic_one_unless_that_is_ruled_out() {
+    let configs = [("group.initial.rebalance.delay.ms", "0"), ("group.coordinator.rebalance.protocols", "classic")];
+    let (cluster, client) = begin_of("streams-none", "counts-of-words", &configs).await;
+    let folder = Scratch::new("streams-state");
+    let start = |group_protocol| {
+        let options = Options { group_protocol, ..options(&cluster, &folder) };
+        App::new("words", count_words(usize::MAX), options).expect("a topology")
+    };
+    let refused = start(GroupProtocol::Streams).run_until(std::future::pending()).await.expect_err("there are none");
+    assert!(refused.to_string().contains("leave group.protocol out"), "{refused}");
+    let works = until("it has tasks", async || is_shared(&client, "classic", 1).await);
+    start(GroupProtocol::Auto).run_until(works).await.expect("a clean stop");
+}
+
+#[tokio::test]
+async fn a_process_that_died_comes_back_with_another_topology() {
+    let (cluster, client) = begin("streams-changed", "words").await;
+    let folder = Scratch::new("streams-state");
+    let options = Options { group_protocol: GroupProtocol::Streams, ..options(&cluster, &folder) };
+    write(&client, 1).await;
+    let dies =
+        |builder: &StreamsBuilder| builder.stream::<String, String>("lines").for_each(|_, _| panic!("as planned"));
+    let app = App::new("words", dies, options.clone()).expect("a topology");
+    app.run_until(std::future::pending()).await.expect_err("it dies");
+    let app = App::new("words", word_count::word_count, options).expect("a topology");
+    let all = async { assert_eq!(counts(&client, "words", WORDS.len()).await, each_up_to(1)) };
+    app.run_until(all).await.expect("a clean stop");
+}
+
+#[tokio::test]
+async fn a_pattern_reads_topics_that_come_and_goes_on_without_those_that_go() {
+    let (cluster, client) = begin("streams-pattern", "counts-of-words").await;
+    let folder = Scratch::new("streams-state");
+    let define = |builder: &StreamsBuilder| {
+        let words = builder.stream_matching::<String, String>("page-[0-9]+");
+        words.group_by(|_, word| word.clone()).count("counts").to_stream().to("counts-of-words");
+    };
+    let options = Options { metadata_max_age: Duration::from_millis(50), ..options(&cluster, &folder) };
+    let add = async |topic: &str, before: usize| {
+        make(&client, topic).await;
+        write_to(&client, topic, 4).await;
+        let times = before + 4;
+        assert_eq!(counts(&client, "counts-of-words", WORDS.len() * times).await, each_up_to(times as i64));
+    };
+    let story = async {
+        write(&client, 1).await;
+        add("page-1", 0).await;
+        add("page-2", 4).await;
+        Admin::new(client.clone()).delete_topic("page-1").await.expect("it is deleted");
+        add("page-3", 8).await;
+    };
+    App::new("words", define, options).expect("a topology").run_until(story).await.expect("a clean stop");
+}
+
+/// All records have one timestamp. By the lengths of the words, each "question" closes the window of the short ones.
+#[tokio::test]
+async fn windows_go_by_the_time_that_an_extractor_gives() {
+    let (cluster, client) = begin("streams-extractor", "words").await;
+    let folder = Scratch::new("streams-state");
+    let define = |builder: &StreamsBuilder| {
+        builder.timestamp_extractor("lines", |word: &String, _| word.len() as i64);
+        let words = builder.stream::<String, String>("lines").group_by(|_, _| "all".to_owned());
+        let counts = words.windowed_by(TimeWindows::of_size(Duration::from_millis(5))).count("counts").to_stream();
+        counts.select_key(|window, _| window.map(|window| window.start.0.to_string())).to("words");
+    };
+    write(&client, 2).await;
+    let wanted = BTreeMap::from([("0".to_owned(), vec![1, 2, 3, 4]), ("5".to_owned(), vec![1, 2])]);
+    let all = async { assert_eq!(counts(&client, "words", 6).await, wanted) };
+    let app = App::new("words", define, options(&cluster, &folder)).expect("a topology");
+    let handle = app.handle();
+    app.run_until(all).await.expect("a clean stop");
+    assert_eq!(handle.metrics().dropped, 4);
 }

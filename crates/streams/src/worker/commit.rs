@@ -28,7 +28,8 @@ impl Shared {
             Guarantee::ExactlyOnce => Some(Transactional { id, timeout: TRANSACTION_TIMEOUT }),
             Guarantee::AtLeastOnce => None,
         };
-        let options = ProducerOptions { transactional, ..ProducerOptions::default() };
+        let buffer_bytes = self.options.memory().producer_bytes();
+        let options = ProducerOptions { transactional, buffer_bytes, ..ProducerOptions::default() };
         Ok(Producer::new(client.clone(), options).await?)
     }
 }
@@ -70,7 +71,9 @@ impl Worker {
     /// Has a task tell of the changes that it holds back, and sends them.
     pub(super) async fn flush(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
-        task.task.flush(&self.globals.stores, time::now()).map_err(|fault| task.failed(fault))?;
+        let dropped = task.task.dropped();
+        task.task.flush(&self.globals, time::now()).map_err(|fault| task.failed(fault))?;
+        self.shared.counters.dropped.add(task.task.dropped() - dropped);
         self.send(id).await
     }
 
@@ -87,6 +90,7 @@ impl Worker {
     async fn send_dead_letters(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         for letter in std::mem::take(&mut task.dead) {
+            self.shared.counters.unreadable.add(1);
             let DeadLetter { topic, partition, offset, why, .. } = &letter;
             match &self.shared.options.unreadable {
                 Unreadable::Stop => {
@@ -94,8 +98,8 @@ impl Worker {
                     return Err(Error::Record { topic, partition: *partition, offset: *offset, why });
                 }
                 Unreadable::Skip => tracing::warn!("{topic}-{partition} at offset {offset} is left out: {why}"),
-                Unreadable::DeadLetter(name) => {
-                    let name = name.clone().unwrap_or_else(|| format!("{}-dead", self.shared.application));
+                to_topic @ Unreadable::DeadLetter(_) => {
+                    let name = to_topic.topic(&self.shared.application).expect("dead letters have a topic");
                     tracing::warn!("{topic}-{partition} at offset {offset} goes to {name}: {why}");
                     if !std::mem::replace(&mut self.has_dead_letters, true) {
                         let admin = Admin::new(self.client.clone());
@@ -108,10 +112,13 @@ impl Worker {
         Ok(())
     }
 
-    /// Whether there is something to commit, and the last commit was long enough ago.
+    /// Whether there is something to commit, and either the last commit was long enough ago or memory is short.
     pub(super) fn is_commit_due(&self) -> bool {
         let interval = self.shared.options.commit_interval;
-        self.committed_at.is_none_or(|at| at.elapsed() >= interval) && self.tasks.values().any(|task| task.is_dirty)
+        let bytes: usize = self.tasks.values().map(|task| task.task.uncommitted_bytes()).sum();
+        let is_full = bytes > self.shared.options.memory().uncommitted_bytes();
+        (is_full || self.committed_at.is_none_or(|at| at.elapsed() >= interval))
+            && self.tasks.values().any(|task| task.is_dirty)
     }
 
     /// Commits all that was worked on.
@@ -139,6 +146,7 @@ impl Worker {
             }
         }
         self.tasks.values_mut().filter(|task| task.is_dirty).for_each(|task| task.keep());
+        self.shared.counters.commits.add(1);
         self.committed_at = Some(Instant::now());
         self.shared.stores.check()
     }

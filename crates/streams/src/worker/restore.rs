@@ -10,7 +10,6 @@ use client::{Consumer, ConsumerOptions, Isolation, OutOfRange, PartitionRecords,
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 use tokio::sync::watch;
 use tokio::time::Instant;
 use topology::Incoming;
@@ -23,8 +22,7 @@ impl Worker {
     /// is done.
     pub(super) async fn restore(&mut self, stop: &mut watch::Receiver<bool>) -> Result<bool, Error> {
         // A log that was compacted or cut begins later than the store is.
-        let (isolation, out_of_range) = (self.shared.isolation(), OutOfRange::Earliest);
-        let options = ConsumerOptions { isolation, out_of_range, ..ConsumerOptions::default() };
+        let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..self.shared.consumer_options() };
         let mut consumer = Consumer::new(self.client.clone(), options);
         let mut behind = self.find_behind(&mut consumer).await?;
         if behind.is_empty() {
@@ -95,6 +93,6 @@ pub(super) fn take_changes(shared: &Shared, tasks: &mut Tasks, polled: Vec<Parti
         task.changelogs.insert(changelog, Offset(records.next_offset()));
         task.keep();
     }
-    shared.restored.fetch_add(count, Ordering::Relaxed);
+    shared.counters.restored.add(count);
     Ok(count)
 }
