@@ -176,13 +176,18 @@ impl Counts {
         mut unknown: BTreeSet<usize>,
     ) -> Result<(), Error> {
         while !unknown.is_empty() {
-            let from_above = |topic: &usize| {
+            let from_above = |topic: &usize, needs_all: bool| {
                 let writers = subtopologies.iter().filter(|subtopology| subtopology.sinks.contains(topic));
                 let sources = writers.flat_map(|writer| &writer.sources).filter(|source| *source != topic);
-                let known: Option<Vec<i32>> = sources.map(|source| self.0.get(source).copied()).collect();
-                Some((*topic, known?.into_iter().max()?))
+                let sizes: Vec<Option<i32>> = sources.map(|source| self.0.get(source).copied()).collect();
+                let largest = sizes.iter().flatten().max().filter(|_| !needs_all || !sizes.contains(&None))?;
+                Some((*topic, *largest))
             };
-            let found: Vec<(usize, i32)> = unknown.iter().filter_map(from_above).collect();
+            let mut found: Vec<(usize, i32)> = unknown.iter().filter_map(|topic| from_above(topic, true)).collect();
+            if found.is_empty() {
+                // The two topics of a foreign-key join feed each other. They take the size of what else feeds them.
+                found = unknown.iter().filter_map(|topic| from_above(topic, false)).collect();
+            }
             if found.is_empty() {
                 let names: Vec<&str> = unknown.iter().map(|&topic| &*topology.topics()[topic]).collect();
                 let names = names.join(", ");

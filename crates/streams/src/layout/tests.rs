@@ -48,6 +48,22 @@ fn topics_that_are_joined_need_equally_many_partitions() {
     assert!(made.iter().all(|(_, partitions, _)| *partitions == 3), "{made:?}");
 }
 
+/// The two topics of such a join feed each other, and each waited for the other's size: the application never started.
+#[test]
+fn the_topics_of_a_foreign_key_join_follow_its_tables() {
+    let made = layout(&[("orders", 2), ("customers", 3)], |builder| {
+        let (orders, customers) =
+            (builder.table::<String, String>("orders"), builder.table::<String, String>("customers"));
+        orders
+            .join_foreign_key(&customers, |_, customer| customer.clone(), |_, name| name.clone())
+            .to_stream()
+            .to("out");
+    });
+    let made = made.expect("a layout");
+    let size = |part: &str| made.iter().find(|topic| topic.0.contains(part)).expect("it is made").1;
+    assert_eq!((size("SUBSCRIPTION-REGISTRATION"), size("SUBSCRIPTION-RESPONSE")), (3, 2));
+}
+
 #[test]
 fn missing_topics_are_named() {
     let refused =
