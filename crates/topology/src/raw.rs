@@ -4,6 +4,7 @@ use crate::context::{Context, Next, Outcome, each_record};
 use crate::datum::{Datum, by_type};
 use crate::kstream::KStream;
 use crate::record::{Headers, Record};
+use crate::task::Fault;
 use base::{Offset, PartitionId, Timestamp};
 use std::sync::Arc;
 
@@ -46,6 +47,15 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
         &self,
         decode: impl Fn(&Raw<'_>) -> Option<(Option<K>, V, Timestamp)> + Send + Sync + 'static,
     ) -> KStream<K, V> {
+        self.try_decode(move |raw| Ok(decode(raw)))
+    }
+
+    /// The same for a `decode` that may fail, which stops the task at this event.
+    #[must_use]
+    pub fn try_decode<K: Datum, V: Send + Sync + 'static>(
+        &self,
+        decode: impl Fn(&Raw<'_>) -> Result<Option<(Option<K>, V, Timestamp)>, Fault> + Send + Sync + 'static,
+    ) -> KStream<K, V> {
         let decode = Arc::new(decode);
         self.then("KSTREAM-MAPVALUES-", by_type::<K>(), self.is_rekeyed, move |next| {
             let (decode, next) = (decode.clone(), Next::<K, V>::new(next));
@@ -54,7 +64,7 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
                 let (key, value) = (key.map(Vec::as_slice), value.as_deref());
                 let (partition, offset) = (context.partition, context.origin.offset);
                 let raw = Raw { key, value, timestamp, headers, partition, offset };
-                match decode(&raw) {
+                match decode(&raw)? {
                     Some((key, value, timestamp)) => {
                         next.forward(context, Record { key: key.as_ref(), value: &value, timestamp, headers })
                     }

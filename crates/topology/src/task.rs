@@ -32,6 +32,10 @@ pub enum Fault {
         "a stored row cannot be read: {0}; if the type has changed, reset the application or give the store another name"
     )]
     Row(Undecodable),
+    /// Something that is needed to read the record, such as its schema, cannot be had now. Nothing was changed, and the
+    /// record must not be left out.
+    #[error("a record cannot be read now: {0}")]
+    Unavailable(String),
     /// A result cannot be written. Nothing was changed.
     #[error("a result cannot be written: {0}")]
     Result(String),
