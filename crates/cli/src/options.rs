@@ -87,7 +87,7 @@ impl Connection {
     }
 
     /// The client's configuration: the file of the command line, of the environment, or of the cluster that is meant.
-    fn settings(&self) -> Result<Properties, Failure> {
+    pub(crate) fn settings(&self) -> Result<Properties, Failure> {
         let file = match self.command_config.clone().or_else(|| set("THALWEG_COMMAND_CONFIG").map(PathBuf::from)) {
             Some(file) => Some(file),
             // An address that is given is that of no cluster with a name.

@@ -92,10 +92,10 @@ impl KeptQuery {
     pub(crate) fn plan(&self, schemas: &Arc<dyn Schemas>) -> Result<Arc<Persistent>, Error> {
         let mut catalog = Catalog::new(now_millis).with_schemas(Arc::clone(schemas));
         for declaration in &self.declarations {
-            catalog.execute(declaration)?;
+            catalog.restore(declaration)?;
         }
         self.settings.iter().for_each(|(name, value)| catalog.set(name, value));
-        let Outcome::Persistent(query) = catalog.execute(&self.statement)? else {
+        let Outcome::Persistent(query) = catalog.restore(&self.statement)? else {
             return Err(Error::said(format!("the statement of {} writes no topic", self.id)));
         };
         if query.layout().map_err(Error::said)? != self.layout {
@@ -176,7 +176,7 @@ impl Kept {
 
     fn declare(&mut self, declaration: Option<&str>) -> Result<(), String> {
         match declaration {
-            Some(declaration) => self.catalog.execute(declaration).map(drop).map_err(|refused| refused.to_string()),
+            Some(declaration) => self.catalog.restore(declaration).map(drop).map_err(|refused| refused.to_string()),
             None => Ok(()),
         }
     }
@@ -199,27 +199,15 @@ pub(crate) fn changes(before: &Catalog, after: &Catalog) -> Vec<Record> {
 mod tests {
     use super::{Beginning, Kept, KeptQuery, changes};
     use crate::time::now_millis;
-    use sql::{Catalog, Outcome, Schemas};
+    use sql::{Catalog, Outcome, Schemas, TestRegistry};
     use std::sync::Arc;
-
-    struct NoSchemas;
-
-    impl Schemas for NoSchemas {
-        fn read(&self, _: &[u8]) -> Option<(&'static str, String)> {
-            None
-        }
-
-        fn write(&self, _: &sql::WrittenSchema, _: &str) -> Result<Vec<u8>, String> {
-            Err("there is no registry".to_owned())
-        }
-    }
 
     const RIDES: &str = "CREATE STREAM rides (city STRING KEY, at p, n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'JSON')";
 
     /// Compaction leaves the last record of each key, in any order with others.
     #[test]
     fn a_query_goes_on_with_its_plan_whatever_was_declared_later() {
-        let schemas: Arc<dyn Schemas> = Arc::new(NoSchemas);
+        let schemas: Arc<dyn Schemas> = Arc::new(TestRegistry::default());
         let (mut catalog, mut records) = (Catalog::new(now_millis), Vec::new());
         let run = |catalog: &mut Catalog, statement: &str| {
             let before = catalog.clone();

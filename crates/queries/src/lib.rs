@@ -25,7 +25,7 @@ pub use engine::{Engine, Entry};
 pub use error::Error;
 pub use feed::{Patience, Sink};
 pub use kept::{KeptQuery, TOPIC};
-pub use registered::Registered;
+pub use registered::{Registered, RemoteRegistry};
 pub use rest::serve;
 pub use running::{Listed, Queries, State};
 pub use session::Session;

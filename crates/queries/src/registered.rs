@@ -1,41 +1,86 @@
-//! Records that name a schema of the cluster's registry, as SQL reads them.
+//! The schema registry that SQL reads and writes records by: the cluster's own, or one at an address.
 
-mod columns;
+mod remote;
 
 use crate::error::Error;
 use client::Client;
 use parking_lot::Mutex;
 use registry::{Cluster, Follower};
-use schemas::avro::Form;
-use schemas::data::Reader;
+pub use remote::RemoteRegistry;
+use schemas::Schema;
 use schemas::registry::{Change, NewSchema, State, WhichVersion};
-use schemas::{Schema, SchemaType, wire};
-use sql::{Type, WrittenSchema};
-use std::collections::BTreeMap;
+use sql::{Schemas, WrittenSchema};
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// Data that names a schema which nobody has registered costs a look into the registry no more often than this.
-const LOOK_EVERY: Duration = Duration::from_secs(1);
+/// An id that the registry did not know is looked up again after this time.
+const UNKNOWN_HOLDS: Duration = Duration::from_secs(1);
+/// Bytes that only look like ids cost at most this many look-ups in that time.
+const UNKNOWN_MAX: usize = 100;
+/// The cache of parsed schemas is emptied when it has this many.
+const PARSED_MAX: usize = 1000;
 
-/// The registry, read when the first record names a schema.
+/// The registry in the topic `_schemas`, read when the first record names a schema.
 pub struct Registered {
     follower: Follower,
-    read: Mutex<(Reader, Option<Instant>)>,
-    /// The ids and schemas of what is written, by subject and text.
-    written: Mutex<BTreeMap<(String, String), Known>>,
+    cache: Mutex<Cache>,
 }
 
-/// A schema with its id.
-type Known = (i32, Arc<Schema>);
+#[derive(Default)]
+struct Cache {
+    parsed: BTreeMap<i32, Arc<Schema>>,
+    unknown: Unknown,
+}
+
+impl Cache {
+    /// `fetch` asks the registry. A failure is not remembered, so that it never passes for an unknown id.
+    fn get(
+        &mut self,
+        id: i32,
+        fetch: impl FnOnce() -> Result<Option<Schema>, String>,
+    ) -> Result<Option<Arc<Schema>>, String> {
+        if let Some(known) = self.parsed.get(&id) {
+            return Ok(Some(Arc::clone(known)));
+        }
+        if !self.unknown.is_due(id, Instant::now()) {
+            return Ok(None);
+        }
+        let Some(fetched) = fetch().transpose() else { return Ok(None) };
+        self.unknown.ids.remove(&id);
+        if self.parsed.len() == PARSED_MAX {
+            self.parsed.clear();
+        }
+        let schema = Arc::new(fetched?);
+        self.parsed.insert(id, Arc::clone(&schema));
+        Ok(Some(schema))
+    }
+}
+
+/// The ids that were looked up lately and not found.
+#[derive(Default)]
+struct Unknown {
+    ids: BTreeSet<i32>,
+    since: Option<Instant>,
+}
+
+impl Unknown {
+    /// Whether the registry is to be read for an id. Each id has its own turn: a record whose schema was registered
+    /// just after another one would otherwise be left out.
+    fn is_due(&mut self, id: i32, now: Instant) -> bool {
+        if self.since.is_none_or(|since| now - since >= UNKNOWN_HOLDS) {
+            *self = Unknown { ids: BTreeSet::new(), since: Some(now) };
+        }
+        self.ids.len() < UNKNOWN_MAX && self.ids.insert(id)
+    }
+}
 
 /// The request that makes a schema known, or finds it.
 fn registration(schema: &WrittenSchema) -> Change {
-    let kind = if schema.kind == "JSON_SR" { "JSON" } else { schema.kind };
     let new = NewSchema {
         text: schema.text.clone(),
-        kind: Some(kind.to_owned()),
+        kind: Some(schema.kind.name().to_owned()),
         references: Vec::new(),
         metadata: None,
         version: None,
@@ -44,72 +89,92 @@ fn registration(schema: &WrittenSchema) -> Change {
     Change::Register { subject: schema.subject.clone(), schema: new, normalize: false }
 }
 
-/// Registers the schema that a topic is written by.
-pub(crate) async fn register(client: &Client, schema: &WrittenSchema) -> Result<(), Error> {
-    let registered = registry::Schemas::open(client.clone()).change(registration(schema)).await;
-    let said = |why: String| Error::said(format!("the schema of {} is refused: {why}", schema.subject));
-    registered.map(drop).map_err(|refusal| said(refusal.message))
+/// Registers the schemas that topics are written by.
+#[derive(Clone, Copy)]
+pub(crate) enum Registrar<'a> {
+    /// In the cluster, with the rights of this client.
+    Cluster(&'a Client),
+    Remote(&'a RemoteRegistry),
 }
 
-/// The schema as it is registered. Where others have written the topic, theirs.
-fn find(state: &State, wanted: &WrittenSchema) -> Result<Known, String> {
-    let known = state.decide(&registration(wanted)).ok().filter(|decision| decision.records.is_empty());
-    let id = known.and_then(|decision| i32::try_from(decision.reply.get("id")?.as_i64()?).ok());
-    let version = match id {
-        Some(id) => state.by_id(id, None),
-        None => state.version(&wanted.subject, WhichVersion::Latest, false),
-    };
-    let version = version.map_err(|refusal| refusal.message)?;
-    let schema = state.schema(version).map_err(|refusal| refusal.message)?;
-    Ok((version.id, Arc::new(schema)))
+impl Registrar<'_> {
+    pub(crate) async fn register(self, schema: &WrittenSchema) -> Result<(), Error> {
+        let registered = match self {
+            Registrar::Cluster(client) => {
+                let changed = registry::Schemas::open(client.clone()).change(registration(schema)).await;
+                changed.map(drop).map_err(|refusal| refusal.message)
+            }
+            Registrar::Remote(remote) => remote.register(schema),
+        };
+        registered.map_err(|why| Error::said(format!("the schema of {} is refused: {why}", schema.subject)))
+    }
+
+    /// Leaves a subject alone that has a schema, which is then the one to write by.
+    pub(crate) async fn register_if_absent(self, schema: &WrittenSchema) -> Result<(), Error> {
+        let latest = match self {
+            Registrar::Cluster(client) => {
+                let state = registry::Schemas::open(client.clone()).read().await;
+                state.map(|state| latest_id(&state, &schema.subject)).map_err(|refusal| unreadable(&refusal.message))
+            }
+            Registrar::Remote(remote) => remote.latest_id(&schema.subject),
+        };
+        if latest.map_err(Error::said)?.is_some() { Ok(()) } else { self.register(schema).await }
+    }
+}
+
+fn latest_id(state: &State, subject: &str) -> Option<i32> {
+    // The only refusal is that the subject has no version.
+    state.version(subject, WhichVersion::Latest, false).ok().map(|version| version.id)
+}
+
+fn unreadable(why: &str) -> String {
+    format!("the cluster's schemas cannot be read: {why}")
 }
 
 impl Registered {
     /// That of a cluster.
     #[must_use]
     pub fn new(cluster: Cluster) -> Registered {
-        Registered { follower: Follower::new(cluster), read: Mutex::default(), written: Mutex::default() }
+        Registered { follower: Follower::new(cluster), cache: Mutex::default() }
+    }
+
+    fn state(&self) -> Result<State, String> {
+        self.follower.read().map_err(|why| unreadable(&why))
     }
 }
 
-impl sql::Schemas for Registered {
-    fn read(&self, data: &[u8]) -> Option<(&'static str, String)> {
-        wire::unframe(data)?;
-        let mut read = self.read.lock();
-        let (reader, looked) = &mut *read;
-        let mut found = reader.split(data, None).ok().flatten();
-        if found.is_none() && looked.is_none_or(|looked| looked.elapsed() >= LOOK_EVERY) {
-            *looked = Some(Instant::now());
-            match self.follower.read() {
-                Ok(state) => *reader = Reader::new(state),
-                Err(why) => tracing::warn!("the schemas of records cannot be read: {why}"),
-            }
-            found = reader.split(data, None).ok().flatten();
-        }
-        let (schema, data) = found?;
-        let name = match schema.kind() {
-            SchemaType::Avro => "AVRO",
-            SchemaType::Protobuf => "PROTOBUF",
-            SchemaType::Json => "JSON_SR",
-        };
-        Some((name, schema.decode(&data, Form::Plain).ok()?.to_string()))
+impl Schemas for Registered {
+    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, String> {
+        self.cache.lock().get(id, || {
+            let state = self.state()?;
+            // The only refusal is that there is no such id.
+            let Ok(version) = state.by_id(id, None) else { return Ok(None) };
+            state.schema(version).map(Some).map_err(|refusal| refusal.message)
+        })
     }
 
-    fn write(&self, schema: &WrittenSchema, json: &str) -> Result<Vec<u8>, String> {
-        let mut written = self.written.lock();
-        let key = (schema.subject.clone(), schema.text.clone());
-        if !written.contains_key(&key) {
-            written.insert(key.clone(), find(&self.follower.read()?, schema)?);
-        }
-        let (id, schema) = written[&key].clone();
-        drop(written);
-        let json = serde_json::from_str(json).map_err(|error| error.to_string())?;
-        schema.encode(&json, Form::Plain).map(|data| wire::frame(id, &data)).map_err(|invalid| invalid.to_string())
+    fn latest_id(&self, subject: &str) -> Result<Option<i32>, String> {
+        Ok(latest_id(&self.state()?, subject))
     }
 
-    fn columns(&self, subject: &str) -> Option<Vec<(String, Type)>> {
-        let state = self.follower.read().ok()?;
-        let newest = state.version(subject, WhichVersion::Latest, false).ok()?;
-        columns::of(&state.schema(newest).ok()?)
+    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, String> {
+        let state = self.state()?;
+        // A registration that is refused, or that would write a record, is that of a schema which is not there.
+        let known = state.decide(&registration(schema)).ok().filter(|decision| decision.records.is_empty());
+        Ok(known.and_then(|decision| i32::try_from(decision.reply.get("id")?.as_i64()?).ok()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Instant, UNKNOWN_HOLDS, UNKNOWN_MAX, Unknown};
+
+    /// One look-up a second for all ids lost the records of the second of two new schemas.
+    #[test]
+    fn each_new_schema_is_looked_up_at_once() {
+        let (mut unknown, now) = (Unknown::default(), Instant::now());
+        assert_eq!([1, 2, 1].map(|id| unknown.is_due(id, now)), [true, true, false]);
+        assert_eq!((3..1000).filter(|id| unknown.is_due(*id, now)).count(), UNKNOWN_MAX - 2);
+        assert!(unknown.is_due(1, now + UNKNOWN_HOLDS));
     }
 }

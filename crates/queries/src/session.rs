@@ -5,7 +5,7 @@ use crate::engine::Shared;
 use crate::error::Error;
 use crate::feed::{self, Feed, Patience, Sink};
 use crate::kept::{Kept, KeptQuery};
-use crate::registered;
+use crate::registered::{Registrar, RemoteRegistry};
 use crate::running::State;
 use crate::statements::{Ask, Changed};
 use crate::time::now_millis;
@@ -33,6 +33,8 @@ pub struct Session {
     engine: Option<OfEngine>,
     /// The topics that its user may know of; `None` for all.
     sight: Option<Sight>,
+    /// `None` where the schemas are those of the cluster.
+    registry: Option<Arc<RemoteRegistry>>,
 }
 
 /// Rows that stand for a list in another query are all in memory.
@@ -60,11 +62,22 @@ impl Session {
     /// In a program of its own, which alone knows the declarations.
     #[must_use]
     pub fn new(client: Client, catalog: Catalog, patience: Patience) -> Session {
-        Session { catalog, client, patience, engine: None, sight: None }
+        Session { catalog, client, patience, engine: None, sight: None, registry: None }
+    }
+
+    /// The same with the schemas of a registry at an address, for the streams and tables that are declared from now on.
+    #[must_use]
+    pub fn with_registry(self, registry: RemoteRegistry) -> Session {
+        let registry = Arc::new(registry);
+        Session { catalog: self.catalog.with_schemas(registry.clone()), registry: Some(registry), ..self }
+    }
+
+    fn registrar(&self) -> Registrar<'_> {
+        self.registry.as_deref().map_or(Registrar::Cluster(&self.client), Registrar::Remote)
     }
 
     pub(crate) fn of_engine(client: Client, catalog: Catalog, patience: Patience, engine: OfEngine) -> Session {
-        Session { catalog, client, patience, engine: Some(engine), sight: None }
+        Session { catalog, client, patience, engine: Some(engine), sight: None, registry: None }
     }
 
     /// The queries that the cluster keeps, and how they are.
@@ -200,7 +213,7 @@ impl Session {
         let samples = feed::newest(&self.client, &found, GUESSING_MAX).await?;
         let samples: Vec<sql::Sample<'_>> =
             samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
-        session.catalog.guess(topic, topic, &samples);
+        session.catalog.guess(topic, topic, &samples)?;
         session.catalog.set("auto.offset.reset", if from_beginning { "earliest" } else { "latest" });
         let limit = limit.map(|limit| format!(" LIMIT {limit}")).unwrap_or_default();
         let query = format!("SELECT ROWTIME, ROWPARTITION, ROWOFFSET, * FROM `{topic}` EMIT CHANGES{limit}");
@@ -231,7 +244,7 @@ impl Session {
     /// # Errors
     /// When the cluster refuses it.
     pub async fn make_topic(&self, source: &Source) -> Result<(), Error> {
-        if source.partitions.is_some() { make_topic(&self.client, source).await } else { Ok(()) }
+        if source.partitions.is_some() { make_topic(&self.client, self.registrar(), source).await } else { Ok(()) }
     }
 
     /// Makes the topic that a query writes, with as many partitions as the largest of its sources has.
@@ -239,7 +252,7 @@ impl Session {
     /// # Errors
     /// When the cluster refuses it, or a source is not there.
     pub async fn make_written_topic(&self, query: &Persistent) -> Result<(), Error> {
-        make_written_topic(&self.client, query).await
+        make_written_topic(&self.client, self.registrar(), query).await
     }
 }
 
@@ -282,28 +295,36 @@ pub(crate) async fn guess(catalog: &mut Catalog, client: &Client, name: &str) ->
         return Err(Error::said(format!("{} has no records, so nothing is known of its columns", topic.name)));
     }
     let samples: Vec<sql::Sample<'_>> = samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
-    catalog.guess(name, &topic.name, &samples);
+    catalog.guess(name, &topic.name, &samples)?;
     Ok(true)
 }
 
-pub(crate) async fn make_topic(client: &Client, source: &Source) -> Result<(), Error> {
-    let admin = Admin::new(client.clone());
-    if client.refresh_topics(&[&source.topic]).await?.topics.contains_key(&source.topic) {
-        return Ok(());
+pub(crate) async fn make_topic(client: &Client, registrar: Registrar<'_>, source: &Source) -> Result<(), Error> {
+    let is_there = client.refresh_topics(&[&source.topic]).await?.topics.contains_key(&source.topic);
+    match (is_there, source.partitions) {
+        // A statement without PARTITIONS only describes what others write.
+        (true, None) => return Ok(()),
+        (true, Some(_)) => {}
+        (false, None) => {
+            let topic = &source.topic;
+            return Err(Error::said(format!("there is no topic {topic}; write PARTITIONS = 1, too, to have it made")));
+        }
+        (false, partitions) => {
+            let topic = NewTopic { name: source.topic.clone(), partitions, ..NewTopic::default() };
+            Admin::new(client.clone()).create_topic(&topic, false).await?;
+        }
     }
-    if source.partitions.is_none() {
-        let topic = &source.topic;
-        return Err(Error::said(format!("there is no topic {topic}; write PARTITIONS = 1, too, to have it made")));
-    }
-    let topic = NewTopic { name: source.topic.clone(), partitions: source.partitions, ..NewTopic::default() };
-    admin.create_topic(&topic, false).await?;
     for schema in source.written_schemas() {
-        registered::register(client, schema).await?;
+        registrar.register_if_absent(schema).await?;
     }
     Ok(())
 }
 
-pub(crate) async fn make_written_topic(client: &Client, query: &Persistent) -> Result<(), Error> {
+pub(crate) async fn make_written_topic(
+    client: &Client,
+    registrar: Registrar<'_>,
+    query: &Persistent,
+) -> Result<(), Error> {
     let (admin, into) = (Admin::new(client.clone()), &query.into);
     let reads = query.topics();
     let names: Vec<&str> = reads.iter().map(String::as_str).chain([into.topic.as_str()]).collect();
@@ -312,9 +333,10 @@ pub(crate) async fn make_written_topic(client: &Client, query: &Persistent) -> R
     if let Some(missing) = reads.iter().find(|name| partitions(name).is_none()) {
         return Err(Error::said(format!("there is no topic {missing}, which this query reads; create it first")));
     }
-    if query.kind != "INSERTQUERY" {
-        for schema in into.written_schemas() {
-            registered::register(client, schema).await?;
+    for schema in into.written_schemas() {
+        match query.kind {
+            "INSERTQUERY" => registrar.register_if_absent(schema).await?,
+            _ => registrar.register(schema).await?,
         }
     }
     if known.topics.contains_key(&into.topic) {

@@ -3,11 +3,10 @@
 //! Reads a case a line from its standard input, and writes a result a line. A case has statements in `sql` and records
 //! of topics in `in`. The result has the records of all topics that queries wrote, the sources, and the answers.
 
+use schemas::SchemaType;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use sql::{
-    Answer, Catalog, Inserted, Outcome, Persistent, REGISTERED, Schemas, Source, Type, Windowing, WrittenSchema,
-};
+use sql::{Answer, Catalog, Inserted, Outcome, Persistent, Source, TestRegistry, Type, Windowing, WrittenSchema};
 use std::collections::{BTreeMap, HashMap};
 use std::io::{BufRead, Write};
 use std::ops::Range;
@@ -22,6 +21,9 @@ struct Case<'a> {
     sql: Vec<String>,
     #[serde(borrow, default, rename = "in")]
     records: Vec<Input<'a>>,
+    /// Formats and schemas of topics: `key`, `key_schema`, `key_schema_id`, and the same for `value`.
+    #[serde(default)]
+    topics: BTreeMap<String, serde_json::Value>,
 }
 
 #[derive(Deserialize)]
@@ -79,19 +81,31 @@ struct Result {
 #[derive(Default)]
 struct Topics(HashMap<String, Vec<(usize, TestRecord)>>);
 
-/// A registry whose data is JSON after the number of its format.
-struct Framed;
-
-impl Schemas for Framed {
-    fn read(&self, data: &[u8]) -> Option<(&'static str, String)> {
-        let (format, text) = data.split_first()?;
-        Some((REGISTERED.get(usize::from(*format))?, String::from_utf8(text.to_vec()).ok()?))
+/// A registry with the schemas that the case's topics have before its first statement.
+fn registry(case: &Case<'_>) -> std::result::Result<TestRegistry, schemas::Invalid> {
+    let (registry, statements) = (TestRegistry::default(), case.sql.concat().to_uppercase());
+    for ((topic, facts), side) in case.topics.iter().flat_map(|topic| [(topic, "key"), (topic, "value")]) {
+        let (kind, text) = match &facts[format!("{side}_schema")] {
+            serde_json::Value::Null => continue,
+            serde_json::Value::String(text) if text.contains("message ") => (SchemaType::Protobuf, text.clone()),
+            schema if facts[side].as_str().unwrap_or(&statements).contains("JSON") => {
+                (SchemaType::Json, schema.to_string())
+            }
+            schema => (SchemaType::Avro, schema.to_string()),
+        };
+        let id = facts[format!("{side}_schema_id")].as_i64().and_then(|id| i32::try_from(id).ok());
+        let schema = WrittenSchema { subject: format!("{topic}-{side}"), kind, text };
+        registry.register(&schema, id.or_else(|| named_id(case, topic, side)))?;
     }
+    Ok(registry)
+}
 
-    fn write(&self, schema: &WrittenSchema, json: &str) -> std::result::Result<Vec<u8>, String> {
-        let format = REGISTERED.iter().position(|known| *known == schema.kind).unwrap_or_default();
-        Ok([&[format as u8], json.as_bytes()].concat())
-    }
+/// The id that the statement about a topic expects its schema to have. Most cases do not list it.
+fn named_id(case: &Case<'_>, topic: &str, side: &str) -> Option<i32> {
+    let topic = regex::escape(topic);
+    let about = regex::Regex::new(&format!(r"(?i)kafka_topic *= *'{topic}'|CREATE \w+ {topic} ")).expect("a pattern");
+    let id = regex::Regex::new(&format!(r"(?i){side}_schema_id *= *'?(\d+)")).expect("a pattern");
+    case.sql.iter().filter(|statement| about.is_match(statement)).find_map(|one| id.captures(one)?[1].parse().ok())
 }
 
 #[expect(clippy::disallowed_methods, reason = "UNIX_TIMESTAMP() gives the time")]
@@ -113,7 +127,11 @@ fn main() {
 }
 
 fn run(case: &Case<'_>) -> Result {
-    let mut catalog = Catalog::new(now).with_schemas(Arc::new(Framed));
+    let registry = match registry(case) {
+        Ok(registry) => Arc::new(registry),
+        Err(invalid) => return Result { error: Some(invalid.to_string()), unsupported: true, ..Result::default() },
+    };
+    let mut catalog = Catalog::new(now).with_schemas(registry.clone());
     for (name, value) in &case.set {
         catalog.set(name, &value.as_str().map_or_else(|| value.to_string(), str::to_owned));
     }
@@ -121,7 +139,11 @@ fn run(case: &Case<'_>) -> Result {
     let (mut topics, mut written) = (Topics::default(), Vec::new());
     for (at, text) in case.sql.iter().enumerate() {
         for (_, statement) in sql::statements(text) {
-            match catalog.execute(statement) {
+            let outcome = catalog.execute(statement);
+            for source in catalog.sources() {
+                registry.register_absent(source).expect("the schemas of columns are valid");
+            }
+            match outcome {
                 Ok(Outcome::Persistent(query)) => queries.push((at, query)),
                 Ok(Outcome::Answer(answer)) => selects.push((at, answer)),
                 Ok(Outcome::Insert(Inserted { topic, key, value, timestamp })) => {

@@ -5,18 +5,19 @@
 
 use crate::ast::{JoinKind, Shape};
 use crate::expr::Expr;
-use crate::formats::Layout;
+use crate::formats::{Format, Layout};
 use crate::plan::{Group, Plan};
 use crate::reader::{Keys, Reader, without_window};
 use crate::relation::{How, Joined, Node, Relation};
-use crate::source::{PSEUDO, Windowing};
+use crate::source::{PSEUDO, Source, Windowing};
 use crate::value::{Row, Value};
 use base::Timestamp;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 use topology::{
-    EmitStrategy, JoinWindows, KGroupedStream, KStream, KTable, SessionWindows, StreamsBuilder, TimeWindows, Windowed,
+    EmitStrategy, Fault, JoinWindows, KGroupedStream, KStream, KTable, SessionWindows, StreamsBuilder, TimeWindows,
+    Windowed,
 };
 
 /// A key's bytes.
@@ -86,11 +87,13 @@ struct Builder<'a> {
     topology: &'a StreamsBuilder,
     stores: u32,
     left_out: Arc<AtomicU64>,
+    /// The relation that is being built is a side of a join, or a part of one.
+    is_joining: bool,
 }
 
 /// Builds a plan and hands its results to `end`.
 pub(crate) fn build(topology: &StreamsBuilder, plan: &Plan, end: impl End) {
-    match (Builder { topology, stores: 0, left_out: plan.left_out.clone() }).plan(plan) {
+    match (Builder { topology, stores: 0, left_out: plan.left_out.clone(), is_joining: false }).plan(plan) {
         Results::Flow(Flow::Events(events)) => end.take(&events),
         Results::Flow(Flow::Rows(rows)) => end.take(&rows.to_stream()),
         Results::Windows(rows) => end.take(&rows.to_stream()),
@@ -146,6 +149,14 @@ impl Builder<'_> {
         format!("{what}-{}", self.stores)
     }
 
+    /// Builds the sides of a join.
+    fn joining<T>(&mut self, build: impl FnOnce(&mut Self) -> T) -> T {
+        let before = std::mem::replace(&mut self.is_joining, true);
+        let built = build(self);
+        self.is_joining = before;
+        built
+    }
+
     fn plan(&mut self, plan: &Plan) -> Results {
         let flow = self.relation(&plan.relation).filtered(plan.filter.clone());
         let flow = match flow {
@@ -182,22 +193,7 @@ impl Builder<'_> {
 
     fn relation(&mut self, relation: &Relation) -> Flow {
         match &relation.node {
-            Node::Source(source, used) => {
-                let reader = Reader::new(source.clone(), used.clone());
-                let topic = self.topology.stream::<Vec<u8>, Option<Vec<u8>>>(&source.topic);
-                let left_out = self.left_out.clone();
-                let events: Events = topic.decode(move |raw| {
-                    let read = reader.read(raw);
-                    if read.is_none() {
-                        left_out.fetch_add(1, Ordering::Relaxed);
-                    }
-                    read
-                });
-                match relation.is_table {
-                    true => Flow::Rows(events.to_table(self.store("rows"))),
-                    false => Flow::Events(events),
-                }
-            }
+            Node::Source(source, used) => self.source(source, used),
             Node::Join(join) => self.join(join),
             Node::Latest(windows) => self.latest(windows),
             Node::Queries(plans) => {
@@ -217,6 +213,26 @@ impl Builder<'_> {
                 if is_table { Flow::Rows(all.to_table(self.store("rows"))) } else { Flow::Events(all) }
             }
         }
+    }
+
+    fn source(&mut self, source: &Arc<Source>, used: &[bool]) -> Flow {
+        let reader = Reader::new(source.clone(), used.to_vec());
+        let topic = self.topology.stream::<Vec<u8>, Option<Vec<u8>>>(&source.topic);
+        let left_out = self.left_out.clone();
+        let mut events: Events = topic.try_decode(move |raw| {
+            reader.fetch_schemas(raw).map_err(Fault::Unavailable)?;
+            let read = reader.read(raw);
+            if read.is_none() {
+                left_out.fetch_add(1, Ordering::Relaxed);
+            }
+            Ok(read)
+        });
+        // The topic is partitioned by bytes that hold a schema's id, and the join's other side by the key as JSON.
+        // Selecting the key again makes the streams library repartition the records before they are joined.
+        if self.is_joining && source.keys() > 0 && matches!(source.key.format, Format::WithSchema(_)) {
+            events = events.select_key(|key, _| key.cloned());
+        }
+        if source.is_table { Flow::Rows(events.to_table(self.store("rows"))) } else { Flow::Events(events) }
     }
 
     /// The newest window of each key. A window that is deleted takes its key away, unless there is a newer one.
@@ -295,7 +311,7 @@ impl Builder<'_> {
                 _ => row,
             }
         };
-        let joined = match (self.side(join, 0), self.side(join, 1)) {
+        let joined = match self.joining(|builder| (builder.side(join, 0), builder.side(join, 1))) {
             (Flow::Events(left), Flow::Events(right)) => Flow::Events(streams(&left, &right, join, both)),
             (Flow::Events(left), Flow::Rows(right)) => Flow::Events(match join.kind {
                 JoinKind::Inner => left.join_table(&right, move |a: &Row, b: &Row| Some(both(Some(a), Some(b)))),

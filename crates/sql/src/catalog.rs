@@ -29,6 +29,8 @@ pub struct Catalog {
     variables: BTreeMap<String, String>,
     clock: Clock,
     registry: Option<Registry>,
+    /// True during [`Catalog::restore`].
+    is_restoring: bool,
 }
 
 /// The things that a table lists.
@@ -175,13 +177,14 @@ impl Catalog {
             variables: BTreeMap::new(),
             clock: Clock(clock),
             registry: None,
+            is_restoring: false,
         }
     }
 
     /// The same with the schemas of a registry, by which records can be read that name one.
     #[must_use]
     pub fn with_schemas(self, schemas: Arc<dyn Schemas>) -> Catalog {
-        Catalog { registry: Some(Registry(schemas, None)), ..self }
+        Catalog { registry: Some(Registry::new(schemas)), ..self }
     }
 
     /// A stream or table by its name.
@@ -196,9 +199,16 @@ impl Catalog {
     }
 
     /// Declares a topic that nobody has declared, by what some of its records look like.
-    pub fn guess(&mut self, name: &str, topic: &str, samples: &[crate::Sample<'_>]) {
+    ///
+    /// # Errors
+    /// When a value names a schema, and the registry cannot be asked for it.
+    pub fn guess(&mut self, name: &str, topic: &str, samples: &[crate::Sample<'_>]) -> Result<()> {
+        if let Some((registry, value)) = self.registry.as_ref().zip(samples.iter().find_map(|(_, value)| *value)) {
+            registry.fetch(value).map_err(|why| Refused::new(0, why))?;
+        }
         self.sources
             .insert(name.to_owned(), Arc::new(crate::infer::source(name, topic, samples, self.registry.as_ref())));
+        Ok(())
     }
 
     /// Sets what `SET` sets.
@@ -259,6 +269,7 @@ impl Catalog {
             value: format("ksql.persistence.default.format.value")?,
             is_wrapped: self.setting("ksql.persistence.wrap.single.values") != Some("false"),
             registry: self.registry.clone(),
+            is_restored: self.is_restoring,
         })
     }
 
@@ -273,6 +284,18 @@ impl Catalog {
             Some(statement) => self.run(statement, &parser.canonical()),
             None => Ok(Outcome::Done(String::new())),
         }
+    }
+
+    /// Executes a statement that was accepted earlier, such as a [`Source::declaration`]. The registry is not asked, so
+    /// schemas that were registered since then add no columns.
+    ///
+    /// # Errors
+    /// As [`Catalog::execute`].
+    pub fn restore(&mut self, text: &str) -> Result<Outcome> {
+        self.is_restoring = true;
+        let outcome = self.execute(text);
+        self.is_restoring = false;
+        outcome
     }
 
     /// `text` is that of the statement, from which queries get their ids.
@@ -432,8 +455,7 @@ impl Catalog {
             }
             altered.columns.push(column);
         }
-        altered.value.columns = of_role(&altered.columns, &Role::Value);
-        altered.value.is_wrapped |= altered.value.columns.len() != 1;
+        altered.value = source.value.with_columns(of_role(&altered.columns, &Role::Value));
         altered.value.check(name.at, false)?;
         self.sources.insert(name.text.clone(), Arc::new(altered));
         Ok(Outcome::Done(format!("{} has its new columns", name.text)))

@@ -1,7 +1,7 @@
 //! Columns of a topic that nobody has declared, guessed from some of its records.
 
 use crate::ast::Role;
-use crate::formats::{Format, Layout, Registry};
+use crate::formats::{Case, Format, Layout, Registry, SchemaOptions, Side};
 use crate::json::Reader;
 use crate::source::{Declared, PSEUDO, Source};
 use crate::types::Type;
@@ -9,48 +9,66 @@ use crate::types::Type;
 /// A key and a value.
 pub type Sample<'a> = (Option<&'a [u8]>, Option<&'a [u8]>);
 
-/// A stream of a topic: the fields of its JSON objects, or its values as text.
+/// A stream of a topic: the fields of its schemas or of its JSON objects, or its values as text.
 pub(crate) fn source(name: &str, topic: &str, samples: &[Sample<'_>], registry: Option<&Registry>) -> Source {
-    let mut values: Vec<&[u8]> = samples.iter().filter_map(|(_, value)| *value).collect();
-    // Data that names its schemas is looked at as the JSON that it stands for.
-    let read: Option<Vec<(&str, String)>> =
-        registry.and_then(|registry| values.iter().map(|value| registry.0.read(value)).collect());
-    let read = read.unwrap_or_default();
-    let format = read.first().map_or(Format::Json, |(name, _)| Format::Registered(name));
-    if !read.is_empty() {
-        values = read.iter().map(|(_, text)| text.as_bytes()).collect();
-    }
-    let fields = fields_of(&values);
-    let is_wrapped = fields.is_some();
-    let (format, mut columns) = match fields {
-        Some(fields) => (format, fields),
-        // One value without a name.
-        None if !read.is_empty() => (format, vec![("VALUE".to_owned(), Type::String)]),
-        None => (Format::Kafka, vec![("VALUE".to_owned(), text_or_bytes(&values))]),
-    };
-    columns.retain(|(name, _)| !PSEUDO.contains(&name.as_str()));
+    let values: Vec<&[u8]> = samples.iter().filter_map(|(_, value)| *value).collect();
     let keys: Vec<&[u8]> = samples.iter().filter_map(|(key, _)| *key).collect();
-    let key = if keys.is_empty() {
-        Vec::new()
-    } else {
-        let is_taken = columns.iter().any(|(name, _)| name == "KEY");
-        vec![(if is_taken { "ROWKEY" } else { "KEY" }.to_owned(), key_type(&keys))]
-    };
+    let registered = registry.and_then(|registry| by_schemas(registry, &values));
+    // Keys that are numbers begin with a zero as well, so the registry is asked only if the values use it.
+    let registered_key = registry.filter(|_| registered.is_some()).and_then(|registry| by_schemas(registry, &keys));
+    let mut value = value_layout(registered, &values);
+    value.columns.retain(|(name, _)| !PSEUDO.contains(&name.as_str()));
+    let key = key_layout(registered_key, &keys, &value);
+    value.columns.retain(|(name, _)| key.columns.iter().all(|(of_key, _)| of_key != name));
+    let with_schemas =
+        |layout: Layout, side: Side| layout.with_schemas(registry, side.subject(topic), SchemaOptions::default());
     let declared = |role: Role| {
         move |(name, of): &(String, Type)| Declared { name: name.clone(), of: of.clone(), role: role.clone() }
     };
+    let of_key = key.columns.iter().map(declared(Role::Key));
     Source {
         name: name.to_owned(),
         is_table: false,
         topic: topic.to_owned(),
         partitions: None,
         is_read_only: false,
-        columns: key.iter().map(declared(Role::Key)).chain(columns.iter().map(declared(Role::Value))).collect(),
-        key: Layout { format: Format::Kafka, is_wrapped: key.len() != 1, columns: key, registry: None },
-        value: Layout { format, is_wrapped: is_wrapped || read.is_empty(), columns, registry: registry.cloned() },
+        columns: of_key.chain(value.columns.iter().map(declared(Role::Value))).collect(),
+        key: with_schemas(key, Side::Key),
+        value: with_schemas(value, Side::Value),
         window: None,
         time: None,
     }
+}
+
+/// One column, or as in a declaration the fields of a Protobuf message.
+fn key_layout(registered: Option<(Format, Type)>, keys: &[&[u8]], value: &Layout) -> Layout {
+    let name = if value.columns.iter().any(|(name, _)| name == "KEY") { "ROWKEY" } else { "KEY" };
+    match registered.unwrap_or_else(|| (Format::Kafka, key_type(keys))) {
+        (format, _) if keys.is_empty() => Layout::of_keys(format, Vec::new()),
+        (format, Type::Struct(fields)) if format.always_wraps() => Layout::of_keys(format, fields.to_vec()),
+        (format, of) => Layout::of_keys(format, vec![(name.to_owned(), of)]),
+    }
+}
+
+fn value_layout(registered: Option<(Format, Type)>, values: &[&[u8]]) -> Layout {
+    let single = |of: Type| vec![("VALUE".to_owned(), of)];
+    match registered.or_else(|| Some((Format::Json, Type::Struct(fields_of(values)?.into())))) {
+        Some((format, Type::Struct(fields))) => Layout::new(format, fields.to_vec(), true),
+        Some((format, of)) => Layout::new(format, single(of), false),
+        None => Layout::new(Format::Kafka, single(text_or_bytes(values)), true),
+    }
+}
+
+/// The format of the samples and the type that holds them all; `None` unless each names a registered schema.
+fn by_schemas(registry: &Registry, samples: &[&[u8]]) -> Option<(Format, Type)> {
+    let read: Vec<_> = samples.iter().map(|sample| registry.read(sample)).collect::<Option<_>>()?;
+    let format = read.first()?.0.format();
+    let types = read.iter().map(|(codec, _)| codec.shape.to_type(Case::Upper));
+    let of = types.reduce(|all, of| of.common(&all).unwrap_or(all))?;
+    // A JSON Schema need not list the properties of its objects.
+    let texts: Vec<&[u8]> = read.iter().map(|(_, text)| text.as_bytes()).collect();
+    let unlisted = (format == "JSON_SR" && !matches!(of, Type::Struct(_))).then(|| fields_of(&texts)).flatten();
+    Some((Format::WithSchema(format), unlisted.map_or(of, |fields| Type::Struct(fields.into()))))
 }
 
 fn text_or_bytes(samples: &[&[u8]]) -> Type {
@@ -144,95 +162,5 @@ mod tests {
             source("L", "l", &[(Some(&[0, 0, 0, 1]), Some(b"[1]"))], None).schema(),
             "`KEY` INTEGER KEY, `VALUE` STRING"
         );
-    }
-
-    /// Reads a length, and text after it.
-    struct Lengths;
-
-    impl crate::Schemas for Lengths {
-        fn read(&self, data: &[u8]) -> Option<(&'static str, String)> {
-            let (length, text) = data.split_first()?;
-            let is_whole = usize::from(*length) == text.len();
-            Some(("AVRO", String::from_utf8(text.to_vec()).ok().filter(|_| is_whole)?))
-        }
-
-        fn write(&self, schema: &crate::WrittenSchema, json: &str) -> Result<Vec<u8>, String> {
-            assert!(schema.subject.starts_with("rides-"), "{}", schema.subject);
-            Ok([&[json.len() as u8], json.as_bytes()].concat())
-        }
-
-        fn columns(&self, subject: &str) -> Option<Vec<(String, crate::Type)>> {
-            (subject == "rides-value")
-                .then(|| vec![("CITY".to_owned(), crate::Type::String), ("KM".to_owned(), crate::Type::Int)])
-        }
-    }
-
-    #[test]
-    fn columns_are_those_of_the_registered_schema_where_none_are_written() {
-        let mut catalog = crate::Catalog::new(|| 0).with_schemas(std::sync::Arc::new(Lengths));
-        let declared = "CREATE STREAM r (city STRING KEY) WITH (KAFKA_TOPIC = 'rides', VALUE_FORMAT = 'AVRO')";
-        catalog.execute(declared).expect("a stream");
-        assert_eq!(catalog.source("R").expect("declared").schema(), "`CITY` STRING KEY, `KM` INTEGER");
-        catalog.execute("CREATE STREAM s WITH (KAFKA_TOPIC = 'rides', VALUE_FORMAT = 'AVRO')").expect("a stream");
-        assert_eq!(catalog.source("S").expect("declared").schema(), "`CITY` STRING, `KM` INTEGER");
-        let unknown = catalog.execute("CREATE STREAM t WITH (KAFKA_TOPIC = 'trips', VALUE_FORMAT = 'AVRO')");
-        assert!(unknown.expect_err("no schema").message.contains("write the columns"));
-    }
-
-    #[test]
-    fn records_that_name_schemas_have_their_columns() {
-        let mut catalog = crate::Catalog::new(|| 0).with_schemas(std::sync::Arc::new(Lengths));
-        let framed = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
-        let value = framed(r#"{"city": "Ulm", "km": 3}"#);
-        catalog.guess("RIDES", "rides", &[(None, Some(&value))]);
-        assert_eq!(catalog.source("RIDES").expect("guessed").schema(), "`CITY` STRING, `KM` BIGINT");
-        let declared = "CREATE STREAM r (city STRING, km INT) WITH (KAFKA_TOPIC = 'rides', VALUE_FORMAT = 'AVRO')";
-        catalog.execute(declared).expect("it can be read");
-        for statement in ["SELECT km * 2 AS twice FROM r WHERE city = 'Ulm'", "SELECT km * 2 AS twice FROM RIDES"] {
-            let Ok(crate::Outcome::Answer(answer)) = catalog.execute(statement) else { panic!("a sound query") };
-            let mut driver = topology::TestDriver::new(&answer.topology().expect("a topology"));
-            let record = topology::TestRecord { value: Some(value.clone()), ..topology::TestRecord::default() };
-            driver.pipe_record("rides", record).expect("it is read");
-            assert_eq!(answer.left_out(), 0, "{statement}");
-        }
-        let Ok(crate::Outcome::Insert(written)) = catalog.execute("INSERT INTO r VALUES ('Ulm', 1)") else {
-            panic!("it is written")
-        };
-        assert_eq!(written.value, Some(framed(r#"{"CITY":"Ulm","KM":1}"#)));
-        // A stream that is made from it is Avro, too.
-        catalog.execute("CREATE STREAM far AS SELECT * FROM r WHERE km > 100").expect("a query");
-        let far = catalog.source("FAR").expect("made").written_schemas().last().expect("a schema").clone();
-        assert_eq!((far.subject.as_str(), far.kind), ("FAR-value", "AVRO"));
-    }
-
-    /// Others may write an equal key by another schema.
-    #[test]
-    fn keys_that_name_schemas_are_compared_by_what_they_hold() {
-        let mut catalog = crate::Catalog::new(|| 0).with_schemas(std::sync::Arc::new(Lengths));
-        let framed = |text: &str| [&[text.len() as u8], text.as_bytes()].concat();
-        let declared = "CREATE TABLE t (city STRING PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 'rides', FORMAT = 'AVRO')";
-        catalog.execute(declared).expect("a table");
-        let Ok(crate::Outcome::Insert(written)) = catalog.execute("INSERT INTO t VALUES ('Ulm', 1)") else {
-            panic!("it is written")
-        };
-        assert_eq!(written.key, Some(framed("\"Ulm\"")));
-        let table = catalog.source("T").expect("declared");
-        let subjects: Vec<&str> = table.written_schemas().map(|schema| schema.subject.as_str()).collect();
-        assert_eq!(subjects, ["rides-key", "rides-value"]);
-        assert_eq!(table.written_schemas().next().map(|schema| schema.text.as_str()), Some("\"string\""));
-        assert_eq!(table.plain_key(&framed("\"Ulm\"")), table.plain_key(&framed(" \"Ulm\"")));
-        assert!(table.plain_key(b"Ulm").is_none());
-        let statement =
-            "CREATE TABLE sums WITH (KAFKA_TOPIC = 'rides-sums') AS SELECT city, SUM(n) AS n FROM t GROUP BY city";
-        let Ok(crate::Outcome::Persistent(query)) = catalog.execute(statement) else { panic!("a sound query") };
-        let mut driver = topology::TestDriver::new(&query.topology("app").expect("a topology"));
-        for key in ["\"Ulm\"", " \"Ulm\""] {
-            let (key, value) = (Some(framed(key)), Some(framed("{\"N\":2}")));
-            driver.pipe_record("rides", topology::TestRecord { key, value, ..Default::default() }).expect("it is read");
-        }
-        let results = driver.read_records("rides-sums");
-        let last = results.last().expect("a result");
-        // Both keys are the same, so the second row has replaced the first.
-        assert_eq!((last.key.clone(), last.value.clone()), (Some(framed("\"Ulm\"")), Some(framed("{\"N\":2}"))));
     }
 }

@@ -1,7 +1,6 @@
 //! JSON, read and written by the types of columns: nothing is kept that no column wants.
 
 use crate::cast::{double_text, text_of};
-use crate::decimal::Decimal;
 use crate::encoding::{base64, read_base64};
 use crate::types::Type;
 use crate::value::Value;
@@ -11,8 +10,6 @@ use std::borrow::Cow;
 pub(crate) struct Reader<'a> {
     text: &'a str,
     at: usize,
-    /// Bytes and decimals stand as in Avro's JSON.
-    is_avro: bool,
 }
 
 /// Not JSON, or not of the wanted type.
@@ -23,12 +20,7 @@ type Result<T> = std::result::Result<T, Wrong>;
 
 impl<'a> Reader<'a> {
     pub(crate) fn new(text: &'a str) -> Reader<'a> {
-        Reader { text, at: 0, is_avro: false }
-    }
-
-    /// For data that a schema of this format has turned into JSON.
-    pub(crate) fn of_registered(text: &'a str, format: &str) -> Reader<'a> {
-        Reader { is_avro: format == "AVRO", ..Reader::new(text) }
+        Reader { text, at: 0 }
     }
 
     /// The next byte that is no blank.
@@ -178,11 +170,6 @@ impl<'a> Reader<'a> {
                 "false" => Value::Boolean(false),
                 raw => Value::Boolean(crate::cast::read_boolean(raw.trim_matches('"')).ok_or(Wrong)?),
             },
-            Type::Bytes if self.is_avro => Value::Bytes(bytes_of(&self.string()?).ok_or(Wrong)?.into()),
-            Type::Decimal(_, scale) if self.is_avro && first == b'"' => {
-                let unscaled = bytes_of(&self.string()?).and_then(|bytes| number_of(&bytes)).ok_or(Wrong)?;
-                Value::Decimal(Box::new(Decimal { unscaled, scale: *scale }))
-            }
             Type::Bytes => Value::Bytes(read_base64(&self.string()?).ok_or(Wrong)?.into()),
             Type::Array(of) => {
                 let mut items = Vec::new();
@@ -192,6 +179,7 @@ impl<'a> Reader<'a> {
                 })?;
                 Value::Array(items.into())
             }
+            Type::Map(key_of, value_of) if first == b'[' => self.entries(&Type::map_entry(key_of, value_of))?,
             Type::Map(key_of, value_of) => {
                 let mut pairs = Vec::new();
                 self.object(|name, reader| {
@@ -215,6 +203,19 @@ impl<'a> Reader<'a> {
             }
             _ => number(self.skip()?, of).ok_or(Wrong)?,
         })
+    }
+
+    /// A map that is written as an array of objects with `key` and `value`, as Kafka Connect and ksqlDB do in Avro.
+    fn entries(&mut self, entry: &Type) -> Result<Value> {
+        let mut pairs = Vec::new();
+        self.array(|reader| match reader.value(entry)? {
+            Value::Struct(pair) if !pair[0].is_null() => {
+                pairs.push((pair[0].clone(), pair[1].clone()));
+                Ok(())
+            }
+            _ => Err(Wrong),
+        })?;
+        Ok(Value::map(pairs))
     }
 
     /// The fields of an object that `wants` asks for, by their names in any case.
@@ -329,34 +330,6 @@ pub(crate) enum Times {
     Numbers,
     /// As people read them.
     Text,
-    /// As numbers; bytes and decimals are the letters with the numbers of their bytes, as in Avro's JSON.
-    Avro,
-}
-
-/// A text with a letter for each byte.
-fn letters(bytes: &[u8]) -> String {
-    bytes.iter().copied().map(char::from).collect()
-}
-
-/// The bytes of such a text.
-fn bytes_of(letters: &str) -> Option<Vec<u8>> {
-    letters.chars().map(|letter| u8::try_from(u32::from(letter)).ok()).collect()
-}
-
-/// The shortest form of a number in two's complement.
-fn shortest(number: i128) -> Vec<u8> {
-    let bytes = number.to_be_bytes();
-    let sign = if number < 0 { 0xff } else { 0 };
-    let is_needed = |at: &usize| bytes[*at] != sign || (bytes[at + 1] ^ sign) & 0x80 != 0;
-    bytes[(0..15).find(is_needed).unwrap_or(15)..].to_vec()
-}
-
-/// The opposite of [`shortest`].
-fn number_of(bytes: &[u8]) -> Option<i128> {
-    let sign = if bytes.first()? & 0x80 != 0 { 0xff } else { 0 };
-    let mut all = [sign; 16];
-    all.get_mut(16_usize.checked_sub(bytes.len())?..)?.copy_from_slice(bytes);
-    Some(i128::from_be_bytes(all))
 }
 
 /// Writes a value by its type.
@@ -371,8 +344,6 @@ pub(crate) fn write(value: &Value, of: &Type, times: Times, to: &mut String) {
         (Value::BigInt(number) | Value::Timestamp(number), _) => to.push_str(&number.to_string()),
         (Value::Double(number), _) if number.is_finite() => to.push_str(&double_text(*number)),
         (Value::Double(number), _) => write_text(&double_text(*number), to),
-        (Value::Decimal(number), _) if times == Times::Avro => write_text(&letters(&shortest(number.unscaled)), to),
-        (Value::Bytes(bytes), _) if times == Times::Avro => write_text(&letters(bytes), to),
         (Value::Decimal(number), _) => to.push_str(&number.to_string()),
         (Value::Text(text), _) => write_text(text, to),
         (Value::Bytes(bytes), _) => write_text(&base64(bytes), to),
@@ -447,13 +418,6 @@ mod tests {
             assert_eq!(read(text, &of), None, "{text}");
         }
         assert_eq!(Reader::new("}").skip(), Err(Wrong));
-        for number in [0, 1, 127, 128, -1, -128, -129, 62_500_000, i128::MAX, i128::MIN] {
-            assert_eq!(super::number_of(&super::shortest(number)), Some(number));
-        }
-        assert_eq!(
-            [super::shortest(127), super::shortest(128), super::shortest(-128)],
-            [vec![127], vec![0, 128], vec![128]]
-        );
         assert_eq!(compact("{ \"a b\" : 1 }"), "{\"a b\":1}");
     }
 }

@@ -51,7 +51,7 @@ mod value;
 pub use ast::Steer;
 pub use catalog::{About, Catalog, Inserted, Outcome, is_change, statements};
 pub use error::{InText, Refused};
-pub use formats::{Format, REGISTERED, Schemas, WrittenSchema};
+pub use formats::{Format, Schemas, TestRegistry, WrittenSchema};
 pub use infer::Sample;
 pub use local::{Event, Local};
 pub use needed::Needed;

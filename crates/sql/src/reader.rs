@@ -65,7 +65,7 @@ impl Reader {
         let rewrites_key = match source.key.format {
             Format::Delimited(_) => true,
             Format::Json => source.is_table || keys != 1 || source.key.columns.iter().any(|(_, of)| is_nested(of)),
-            Format::Registered(_) => true,
+            Format::WithSchema(_) => true,
             Format::Kafka | Format::None => false,
         };
         Reader {
@@ -79,6 +79,12 @@ impl Reader {
             time,
             source,
         }
+    }
+
+    /// Fetches the schemas that a record names, so that a registry that fails is not taken for a bad record.
+    pub(crate) fn fetch_schemas(&self, raw: &Raw<'_>) -> Result<(), String> {
+        self.source.key.fetch_schema(raw.key.filter(|_| self.source.keys() > 0))?;
+        self.source.value.fetch_schema(raw.value.filter(|_| self.uses_value))
     }
 
     /// The key's bytes, the row and the time. Records that are not in the source's format are left out.

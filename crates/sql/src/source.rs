@@ -3,12 +3,16 @@
 use crate::ast::{ColumnOf, Create, Role, Setting};
 use crate::compile::{Column, OwnTypes, Part};
 use crate::error::{Result, refuse};
-use crate::formats::{Format, Layout, Registry};
+use crate::formats::{Format, Layout, Registry, Side};
 use crate::time::Pattern;
 use crate::types::Type;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
+
+mod registered;
+
+pub(crate) use registered::Subject;
 
 /// Names that the engine gives itself.
 pub(crate) const PSEUDO: [&str; 5] = ["ROWTIME", "ROWPARTITION", "ROWOFFSET", "WINDOWSTART", "WINDOWEND"];
@@ -150,6 +154,8 @@ impl Source {
             ("WINDOW_SIZE", window.and_then(|(_, size)| size)),
         ]
         .into_iter()
+        .chain(schema_options(Side::Key, &self.key))
+        .chain(schema_options(Side::Value, &self.value))
         .filter_map(|(name, value)| Some((name, value?)))
     }
 
@@ -219,6 +225,13 @@ impl Source {
     }
 }
 
+/// The options that choose the schema of keys or values, as far as they are set.
+fn schema_options(side: Side, layout: &Layout) -> impl Iterator<Item = (&'static str, Option<String>)> {
+    let options = layout.schemas.as_ref().map(|schemas| schemas.options.clone()).unwrap_or_default();
+    let nulls = options.has_wrappers.then(|| "WRAPPER".to_owned());
+    side.schema_options().into_iter().zip([options.id.map(|id| id.to_string()), options.full_name, nulls])
+}
+
 /// The options of `WITH (..)`.
 #[derive(Debug, Default)]
 pub(crate) struct Options {
@@ -226,7 +239,7 @@ pub(crate) struct Options {
     pub(crate) at: usize,
 }
 
-const KNOWN: [&str; 18] = [
+const KNOWN: [&str; 20] = [
     "KAFKA_TOPIC",
     "FORMAT",
     "KEY_FORMAT",
@@ -245,6 +258,8 @@ const KNOWN: [&str; 18] = [
     "VALUE_SCHEMA_ID",
     "KEY_SCHEMA_FULL_NAME",
     "VALUE_SCHEMA_FULL_NAME",
+    "KEY_PROTOBUF_NULLABLE_REPRESENTATION",
+    "VALUE_PROTOBUF_NULLABLE_REPRESENTATION",
 ];
 
 impl Options {
@@ -254,9 +269,6 @@ impl Options {
             if !KNOWN.contains(&name.text.as_str()) {
                 let near = crate::compile::nearest(&name.text, &KNOWN);
                 return refuse(name.at, format!("there is no option {}{near}", name.text));
-            }
-            if name.text.contains("SCHEMA") {
-                return Err(crate::Refused::unsupported(name.at, format!("{} needs a schema registry", name.text)));
             }
             if all.insert(name.text.clone(), (name.at, value.clone())).is_some() {
                 return refuse(name.at, format!("{} is there twice", name.text));
@@ -319,10 +331,13 @@ impl Options {
         if columns != 1 {
             return refuse(*at, "WRAP_SINGLE_VALUE is for a value of one column; leave it out");
         }
-        let Ok(is_wrapped) = value.to_lowercase().parse() else {
+        let Ok(is_wrapped) = value.to_lowercase().parse::<bool>() else {
             return refuse(*at, "WRAP_SINGLE_VALUE is true or false");
         };
-        if is_wrapped && format != Format::Json {
+        if !is_wrapped && format.always_wraps() {
+            return refuse(*at, format!("{} has nothing but messages; leave out WRAP_SINGLE_VALUE", format.name()));
+        }
+        if is_wrapped && !matches!(format, Format::Json | Format::WithSchema(_)) {
             return refuse(
                 *at,
                 format!("{} has nothing to wrap a value in; leave out WRAP_SINGLE_VALUE", format.name()),
@@ -390,6 +405,34 @@ pub(crate) struct Defaults {
     pub(crate) value: Option<Format>,
     pub(crate) is_wrapped: bool,
     pub(crate) registry: Option<Registry>,
+    /// The statement was accepted earlier, and what the registry holds now must not change its meaning.
+    pub(crate) is_restored: bool,
+}
+
+impl Defaults {
+    /// The layouts of a topic's keys and values, refused where the columns have no place in their formats.
+    pub(crate) fn layouts(
+        &self,
+        options: &Options,
+        topic: &str,
+        (key_format, value_format): (Format, Format),
+        columns: &[Declared],
+    ) -> Result<(Layout, Layout)> {
+        let with_schemas = |layout: Layout, side: Side| {
+            let schema = options.schema(side, layout.format)?;
+            let layout = layout.with_schemas(self.registry.as_ref(), side.subject(topic), schema);
+            layout.check(options.at, side == Side::Key).map(|()| layout)
+        };
+        let values = of_role(columns, &Role::Value);
+        let wraps_one = options.wrapped(value_format, values.len())?.unwrap_or(self.is_wrapped);
+        let key = with_schemas(Layout::of_keys(key_format, of_role(columns, &Role::Key)), Side::Key)?;
+        Ok((key, with_schemas(Layout::new(value_format, values, wraps_one), Side::Value)?))
+    }
+
+    /// The registry, if the statement is to be completed and checked by its schemas.
+    pub(crate) fn registry_to_ask(&self) -> Option<&Registry> {
+        self.registry.as_ref().filter(|_| !self.is_restored)
+    }
 }
 
 /// Columns as they were written, with their types; keys first.
@@ -437,13 +480,6 @@ pub(crate) fn of_role(columns: &[Declared], role: &Role) -> Vec<(String, Type)> 
         .collect()
 }
 
-/// The columns that a topic's registered schema gives its values, beside those that were written.
-fn registered(registry: &Registry, topic: &str, written: &[Declared]) -> Vec<Declared> {
-    let is_free = |name: &String| !PSEUDO.contains(&name.as_str()) && !written.iter().any(|known| known.name == *name);
-    let found = registry.0.columns(&format!("{topic}-value")).unwrap_or_default().into_iter();
-    found.filter(|(name, _)| is_free(name)).map(|(name, of)| Declared { name, of, role: Role::Value }).collect()
-}
-
 /// `CREATE STREAM name (..) WITH (..)`.
 pub(crate) fn create(create: &Create, columns: &[ColumnOf], types: &OwnTypes, defaults: Defaults) -> Result<Source> {
     let name = &create.name;
@@ -461,10 +497,10 @@ pub(crate) fn create(create: &Create, columns: &[ColumnOf], types: &OwnTypes, de
         (None, Some(format)) => options.delimited(format, "VALUE_DELIMITER")?,
         (None, None) => return refuse(name.at, "say how the values are written: WITH (VALUE_FORMAT = 'JSON', ..)"),
     };
-    if let (Format::Registered(_), Some(registry)) = (value_format, &defaults.registry)
-        && !columns.iter().any(|column| column.role == Role::Value)
-    {
-        columns.extend(registered(registry, topic, &columns));
+    if let Some(registry) = defaults.registry_to_ask() {
+        for (side, format) in [(Side::Key, key_format), (Side::Value, value_format)] {
+            Subject { registry, options: &options, topic, side, format }.infer(&mut columns)?;
+        }
     }
     let (keys, values) = (of_role(&columns, &Role::Key), of_role(&columns, &Role::Value));
     if values.is_empty() && value_format != Format::None && keys.is_empty() {
@@ -473,13 +509,7 @@ pub(crate) fn create(create: &Create, columns: &[ColumnOf], types: &OwnTypes, de
     if create.is_table && keys.is_empty() {
         return refuse(name.at, "a table needs a PRIMARY KEY: write (id INT PRIMARY KEY, ..)");
     }
-    let says = options.wrapped(value_format, values.len())?;
-    let key = Layout::of_keys(key_format, keys, defaults.registry.clone()).of_topic(topic, "key");
-    let is_wrapped = says.unwrap_or(defaults.is_wrapped || values.len() != 1);
-    let value = Layout { format: value_format, is_wrapped, columns: values, registry: defaults.registry }
-        .of_topic(topic, "value");
-    key.check(name.at, true)?;
-    value.check(name.at, false)?;
+    let (key, value) = defaults.layouts(&options, topic, (key_format, value_format), &columns)?;
     let window = options.window()?;
     if window.is_some() && key.columns.is_empty() {
         return refuse(name.at, "windows are a part of the key; write a KEY column, too");

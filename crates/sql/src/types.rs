@@ -49,6 +49,11 @@ impl Type {
         Type::Map(Arc::new(key), Arc::new(value))
     }
 
+    /// An entry of a map, where that is written as an array.
+    pub(crate) fn map_entry(key: &Type, value: &Type) -> Type {
+        Type::Struct([("key".to_owned(), key.clone()), ("value".to_owned(), value.clone())].into())
+    }
+
     pub(crate) fn is_number(&self) -> bool {
         matches!(self, Type::Int | Type::BigInt | Type::Decimal(..) | Type::Double)
     }

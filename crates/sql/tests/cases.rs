@@ -3,8 +3,10 @@
 //! A case begins with `# name`, and its statements follow. `< topic key value` is a record that comes, `> topic key
 //! value` one that a query writes. `? row` is a row of the `SELECT` before, in order. `! text` stands in the refusal of
 //! the statement before. Keys and values are JSON; a key has no blanks. `@1000` at the end is the time.
+//! `= subject AVRO text` registers a schema, also in `JSON` or `PROTOBUF`; ids count from 1. `: name columns` says
+//! which columns a stream or table has.
 
-use sql::{Answer, Catalog, Outcome, Persistent, Windowing};
+use sql::{Answer, Catalog, Outcome, Persistent, TestRegistry, Windowing, WrittenSchema};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use topology::{TestDriver, TestRecord};
@@ -38,16 +40,33 @@ fn json(text: Option<String>) -> String {
     text.unwrap_or_else(|| "null".to_owned())
 }
 
+fn register(registry: &TestRegistry, line: &str) {
+    let mut parts = line.splitn(3, ' ').map(str::to_owned);
+    let mut part = || parts.next().expect("a schema has a subject, a format and a text");
+    let (subject, kind) = (part(), schemas::SchemaType::from_name(&part()).expect("a format"));
+    registry.register(&WrittenSchema { subject, kind, text: part() }, None).expect("a valid schema");
+}
+
 impl Case {
     /// The text of a case without its name.
     fn run(name: &str, text: &str) {
-        let mut catalog = Catalog::new(|| 0);
+        let registry = Arc::new(TestRegistry::default());
+        let mut catalog = Catalog::new(|| 0).with_schemas(registry.clone());
         let (mut case, mut statement, mut refusal) = (Case::default(), String::new(), None::<String>);
         for line in text.lines().chain([""]) {
             match line.split_at_checked(2) {
                 Some(("< ", rest)) => case.input.push(Line::read(rest)),
                 Some(("> ", rest)) => case.wanted.push(Line::read(rest)),
                 Some(("? ", rest)) => case.rows.push(rest.to_owned()),
+                Some(("= ", rest)) => register(&registry, rest),
+                Some((": ", rest)) => {
+                    let (source, columns) = rest.split_once(' ').expect("a name and columns");
+                    assert_eq!(
+                        catalog.source(source).map(|source| source.schema()).as_deref(),
+                        Some(columns),
+                        "{name}"
+                    );
+                }
                 Some(("! ", rest)) => {
                     let found = refusal.take().unwrap_or_else(|| panic!("{name}: nothing was refused before {rest:?}"));
                     assert!(found.contains(rest), "{name}: {found:?} does not say {rest:?}");
@@ -62,6 +81,7 @@ impl Case {
                     Ok(_) => {}
                     Err(refused) => refusal = Some(refused.in_text(&statement).to_string()),
                 }
+                catalog.sources().for_each(|source| registry.register_absent(source).expect("a valid schema"));
                 statement.clear();
             }
         }
@@ -72,8 +92,8 @@ impl Case {
     fn check(self, name: &str, catalog: &Catalog) {
         for source in catalog.sources() {
             let declaration = source.declaration();
-            let mut again = Catalog::new(|| 0);
-            again.execute(&declaration).unwrap_or_else(|why| panic!("{name}: {}", why.in_text(&declaration)));
+            let mut again = Catalog::new(|| 0).with_schemas(Arc::new(TestRegistry::default()));
+            again.restore(&declaration).unwrap_or_else(|why| panic!("{name}: {}", why.in_text(&declaration)));
             let again = again.source(&source.name).map(|again| format!("{again:?}"));
             assert_eq!(again, Some(format!("{source:?}")), "{name}: {declaration}");
         }

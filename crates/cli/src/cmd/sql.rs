@@ -11,7 +11,7 @@ use crate::time::now_millis;
 use clap::Args;
 use client::{Admin, Client};
 use prompt::{Prompt, Typed};
-use queries::{Patience, Queries, Registered, Session};
+use queries::{Patience, Queries, Registered, RemoteRegistry, Session};
 use registry::Cluster;
 use rows::Rows;
 use serde_json::json;
@@ -37,6 +37,10 @@ pub(crate) struct Sql {
     /// Then answer clients of Postgres, such as psql, on this port of this machine; 0 takes a free one
     #[arg(long, value_name = "PORT")]
     postgres: Option<u16>,
+    /// The schema registry of Avro, Protobuf and JSON Schema [default: schema.registry.url of the client's
+    /// configuration, else the schemas that the cluster keeps]
+    #[arg(long, value_name = "URL")]
+    schema_registry: Option<String>,
     #[command(flatten)]
     pub(crate) connection: Connection,
 }
@@ -57,7 +61,12 @@ pub(crate) async fn run(command: Sql) -> Result<(), Failure> {
     let cluster = Cluster { bootstrap: connection.bootstrap()?, security: connection.security()? };
     let patience = Patience { silence_max: connection.timeout(), following: connection.given_timeout() };
     let catalog = Catalog::new(now_millis).with_schemas(Arc::new(Registered::new(cluster.clone())));
-    let session = Session::new(connection.connect().await?, catalog, patience);
+    let mut session = Session::new(connection.connect().await?, catalog, patience);
+    let settings = connection.settings()?;
+    let config = |name: &str| settings.get(name).map(str::to_owned);
+    if let Some(url) = command.schema_registry.or_else(|| config("schema.registry.url")) {
+        session = session.with_registry(RemoteRegistry::new(&url, &config).map_err(Failure::said)?);
+    }
     let mut shell = Shell { session, connection, cluster, queries: None, begun: 0 };
     let outcome = shell.work(&command.file, &command.execute, command.postgres).await;
     let Some(mut queries) = shell.queries else { return outcome.map(drop) };

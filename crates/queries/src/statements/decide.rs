@@ -3,6 +3,7 @@
 use super::{Ask, Changed, Failed, Statements};
 use crate::error::Error;
 use crate::kept::{Beginning, Kept, KeptQuery, Record, changes};
+use crate::registered::Registrar;
 use crate::running::no_query;
 use crate::session;
 use sql::{Catalog, Outcome, Persistent, Steer};
@@ -42,16 +43,16 @@ impl Statements {
                 },
             }
         };
-        let records = changes(&before, &catalog);
+        let (records, client) = (changes(&before, &catalog), self.log.client());
         match outcome {
             Outcome::Declared(source) => {
-                session::make_topic(self.log.client(), &source).await?;
+                session::make_topic(client, Registrar::Cluster(client), &source).await?;
                 let kind = kind(source.is_table);
                 let message = format!("{} is declared", source.name);
                 Ok(Decision::new(records, number, format!("{kind}/{}/create", source.name), message))
             }
             Outcome::Persistent(query) => {
-                session::make_written_topic(self.log.client(), &query).await?;
+                session::make_written_topic(client, Registrar::Cluster(client), &query).await?;
                 self.begin(kept, &catalog, &statement, (&query, number), records)
             }
             Outcome::Steer { what, query } => steer(kept, what, query.as_deref(), number),

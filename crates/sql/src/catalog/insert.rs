@@ -4,6 +4,7 @@ use super::{Catalog, Inserted};
 use crate::ast::{Expression, Kind as Written, Name, Role};
 use crate::compile::Compiler;
 use crate::error::{Result, refuse};
+use crate::formats::Layout;
 use crate::source::{PSEUDO, Source};
 use crate::types::Type;
 use crate::value::Value;
@@ -15,6 +16,7 @@ impl Catalog {
         if source.is_read_only {
             return refuse(name.at, format!("{} is a SOURCE, which others write", name.text));
         }
+        source.key.check_written(name.at)?;
         source.value.check_written(name.at)?;
         Ok(source.clone())
     }
@@ -45,9 +47,11 @@ impl Catalog {
         if into.is_table && keys.iter().any(Value::is_null) {
             return refuse(name.at, format!("a row of {} needs its key", name.text));
         }
-        let key = if keys.iter().all(Value::is_null) { Ok(None) } else { into.key.write(keys) };
+        // A source lives as long as the node, and its subjects may have got new schemas since its last record.
+        let write = |layout: &Layout, values| layout.with_columns(layout.columns.clone()).write(values);
+        let key = if keys.iter().all(Value::is_null) { Ok(None) } else { write(&into.key, keys) };
         let key = key.or_else(|why| refuse(name.at, why))?;
-        let value = into.value.write(values).or_else(|why| refuse(name.at, why))?;
+        let value = write(&into.value, values).or_else(|why| refuse(name.at, why))?;
         Ok(Inserted { topic: into.topic.clone(), key, value, timestamp })
     }
 

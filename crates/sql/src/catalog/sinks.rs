@@ -4,11 +4,11 @@ use super::{Catalog, Outcome};
 use crate::ast::{Create, Name, Role, Select};
 use crate::error::{Result, refuse};
 use crate::expr::Expr;
-use crate::formats::{Format, Layout};
+use crate::formats::{Format, Side};
 use crate::plan::{Plan, key_format};
 use crate::query::{KeyOut, Persistent, Writer};
 use crate::relation::Node;
-use crate::source::{Declared, Options, Source, of_role};
+use crate::source::{Declared, Options, Source, Subject};
 use std::sync::Arc;
 
 impl Catalog {
@@ -90,20 +90,18 @@ impl Catalog {
             (Some(format), _) => format.served(options.at, defaults.registry.is_some())?,
             (None, format) => options.delimited(format, "VALUE_DELIMITER")?,
         };
-        let says = options.wrapped(value_format, values.len())?;
-        let key = Layout::of_keys(key_format, of_role(&columns, &Role::Key), defaults.registry.clone());
-        let is_wrapped = says.unwrap_or(defaults.is_wrapped || values.len() != 1);
-        let values_of = of_role(&columns, &Role::Value);
-        let value = Layout { format: value_format, columns: values_of, is_wrapped, registry: defaults.registry };
-        key.check(name.at, true)?;
-        value.check(name.at, false)?;
         let topic = options.text("KAFKA_TOPIC").map_or_else(
             || format!("{}{}", self.setting("ksql.output.topic.name.prefix").unwrap_or_default(), name.text),
             str::to_owned,
         );
-        let (key, value) = (key.of_topic(&topic, "key"), value.of_topic(&topic, "value"));
-        key.check_written(name.at)?;
-        value.check_written(name.at)?;
+        let (key, value) = defaults.layouts(&options, &topic, (key_format, value_format), &columns)?;
+        for (side, layout) in [(Side::Key, &key), (Side::Value, &value)] {
+            layout.check_written(name.at)?;
+            if let Some(registry) = defaults.registry_to_ask() {
+                Subject { registry, options: &options, topic: &topic, side, format: layout.format }
+                    .check_fit(layout)?;
+            }
+        }
         let source = Source {
             name: name.text.clone(),
             is_table: create.is_table,

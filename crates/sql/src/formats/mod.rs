@@ -1,16 +1,28 @@
 //! How keys and values stand in topics.
 
+mod codec;
 mod delimited;
 mod kafka;
+mod registry;
 mod schema;
+mod shape;
+mod test_registry;
+#[cfg(test)]
+mod tests;
 
 use crate::error::{Result, refuse};
 use crate::json::{self, Reader, Times};
 use crate::types::Type;
 use crate::value::Value;
+pub(crate) use codec::{Codec, field_of};
+pub use registry::Schemas;
+use registry::TopicSchemas;
+pub(crate) use registry::{Registry, SchemaOptions};
 pub use schema::WrittenSchema;
-use std::fmt;
-use std::sync::Arc;
+pub(crate) use schema::is_name;
+pub(crate) use shape::{Case, Field, Shape};
+use std::sync::{Arc, Mutex};
+pub use test_registry::TestRegistry;
 
 /// A format of keys or values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -21,47 +33,43 @@ pub enum Format {
     Delimited(char),
     /// One value, as Kafka's own serializers write it.
     Kafka,
-    /// Data that names a schema of a registry, by which it is read: AVRO, PROTOBUF or JSON_SR.
-    Registered(&'static str),
+    /// Data that is read and written by a schema: AVRO, JSON_SR, PROTOBUF or PROTOBUF_NOSR.
+    WithSchema(&'static str),
     /// No value.
     None,
 }
 
-/// The formats whose data names a schema.
-pub const REGISTERED: [&str; 3] = ["AVRO", "PROTOBUF", "JSON_SR"];
+pub(crate) const PROTOBUF: &str = "PROTOBUF";
+/// Protobuf without a registry: the fields are numbered in the order of the columns.
+pub(crate) const PROTOBUF_NOSR: &str = "PROTOBUF_NOSR";
+const WITH_SCHEMA: [&str; 4] = ["AVRO", "JSON_SR", PROTOBUF, PROTOBUF_NOSR];
 
-/// The schemas of a registry.
-pub trait Schemas: Send + Sync {
-    /// A record's data as JSON, with the one of [`REGISTERED`] that it is in. `None` for data that names no schema.
-    fn read(&self, data: &[u8]) -> Option<(&'static str, String)>;
-
-    /// The data of a value that is given as JSON, by a schema that is registered. In Avro the texts of bytes and
-    /// decimals are their bytes.
-    ///
-    /// # Errors
-    /// Says why there is none.
-    fn write(&self, schema: &WrittenSchema, json: &str) -> std::result::Result<Vec<u8>, String>;
-
-    /// The fields of the newest schema of a subject, as columns; `None` where there is no such schema, or it has none.
-    fn columns(&self, _subject: &str) -> Option<Vec<(String, Type)>> {
-        None
-    }
+/// The keys or the values of a topic.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Side {
+    Key,
+    Value,
 }
 
-/// The registry that a layout reads by, and the schema that it writes by.
-#[derive(Clone)]
-pub(crate) struct Registry(pub(crate) Arc<dyn Schemas>, pub(crate) Option<Arc<WrittenSchema>>);
-
-/// There is one at most.
-impl PartialEq for Registry {
-    fn eq(&self, _: &Registry) -> bool {
-        true
+impl Side {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Side::Key => "key",
+            Side::Value => "value",
+        }
     }
-}
 
-impl fmt::Debug for Registry {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("Registry")
+    /// The subject of its schemas in a registry.
+    pub(crate) fn subject(self, topic: &str) -> String {
+        format!("{topic}-{}", self.name())
+    }
+
+    /// The names of the options in [`SchemaOptions`], in the order of its fields.
+    pub(crate) fn schema_options(self) -> [&'static str; 3] {
+        match self {
+            Side::Key => ["KEY_SCHEMA_ID", "KEY_SCHEMA_FULL_NAME", "KEY_PROTOBUF_NULLABLE_REPRESENTATION"],
+            Side::Value => ["VALUE_SCHEMA_ID", "VALUE_SCHEMA_FULL_NAME", "VALUE_PROTOBUF_NULLABLE_REPRESENTATION"],
+        }
     }
 }
 
@@ -72,8 +80,8 @@ pub(crate) struct Layout {
     pub(crate) columns: Vec<(String, Type)>,
     /// A single column of JSON stands in an object.
     pub(crate) is_wrapped: bool,
-    /// For data that names a schema.
-    pub(crate) registry: Option<Registry>,
+    /// Set for the keys or values of a topic whose format has schemas.
+    pub(crate) schemas: Option<Arc<TopicSchemas>>,
 }
 
 impl Format {
@@ -84,14 +92,11 @@ impl Format {
             "DELIMITED" => Format::Delimited(','),
             "KAFKA" => Format::Kafka,
             "NONE" => Format::None,
-            "PROTOBUF_NOSR" => {
-                let message = "PROTOBUF_NOSR is not there; write PROTOBUF, JSON, DELIMITED or KAFKA".to_owned();
-                return Err(crate::Refused::unsupported(at, message));
-            }
-            other => match REGISTERED.into_iter().find(|known| *known == other) {
-                Some(known) => Format::Registered(known),
+            other => match WITH_SCHEMA.into_iter().find(|known| *known == other) {
+                Some(known) => Format::WithSchema(known),
                 None => {
-                    return refuse(at, format!("there is no format {other}; write JSON, DELIMITED, KAFKA or NONE"));
+                    let known = format!("JSON, DELIMITED, KAFKA, {} or NONE", WITH_SCHEMA.join(", "));
+                    return refuse(at, format!("there is no format {other}; write {known}"));
                 }
             },
         })
@@ -102,15 +107,25 @@ impl Format {
             Format::Json => "JSON",
             Format::Delimited(_) => "DELIMITED",
             Format::Kafka => "KAFKA",
-            Format::Registered(name) => name,
+            Format::WithSchema(name) => name,
             Format::None => "NONE",
         }
+    }
+
+    /// Whether its records carry the id of a schema in a registry.
+    pub(crate) fn needs_registry(self) -> bool {
+        matches!(self, Format::WithSchema(name) if name != PROTOBUF_NOSR)
+    }
+
+    /// Protobuf has nothing but messages, so even a single column is wrapped.
+    pub(crate) fn always_wraps(self) -> bool {
+        matches!(self, Format::WithSchema(PROTOBUF | PROTOBUF_NOSR))
     }
 
     /// Refuses a format whose schemas nobody has.
     pub(crate) fn served(self, at: usize, has_registry: bool) -> Result<Format> {
         match self {
-            Format::Registered(name) if !has_registry => {
+            Format::WithSchema(name) if self.needs_registry() && !has_registry => {
                 let message = format!("{name} needs a schema registry; write JSON, DELIMITED or KAFKA");
                 Err(crate::Refused::unsupported(at, message))
             }
@@ -120,55 +135,58 @@ impl Format {
 }
 
 impl Layout {
-    /// The keys of a topic.
-    pub(crate) fn of_keys(format: Format, columns: Vec<(String, Type)>, registry: Option<Registry>) -> Layout {
-        // Protobuf has nothing but messages.
-        let is_wrapped = columns.len() != 1 || format == Format::Registered("PROTOBUF");
-        Layout { format, columns, is_wrapped, registry }
+    /// Keys: a single column is not wrapped.
+    pub(crate) fn of_keys(format: Format, columns: Vec<(String, Type)>) -> Layout {
+        Layout::new(format, columns, false)
     }
 
-    /// For the keys or the values of a topic, which may need a schema of their own.
-    pub(crate) fn of_topic(mut self, topic: &str, part: &str) -> Layout {
-        if let (Format::Registered(kind), Some(Registry(_, schema))) = (self.format, &mut self.registry)
-            && !self.columns.is_empty()
-        {
-            let text =
-                if self.is_wrapped { schema::of(kind, &self.columns) } else { schema::of_one(kind, &self.columns) };
-            let written = |text| Arc::new(WrittenSchema { subject: format!("{topic}-{part}"), kind, text });
-            *schema = text.map(written);
+    /// `wraps_one` says whether a single column is wrapped, where the format leaves the choice.
+    pub(crate) fn new(format: Format, columns: Vec<(String, Type)>, wraps_one: bool) -> Layout {
+        let is_wrapped = wraps_one || columns.len() != 1 || format.always_wraps();
+        Layout { format, columns, is_wrapped, schemas: None }
+    }
+
+    /// The same with the schemas of a subject, if the format has schemas.
+    pub(crate) fn with_schemas(self, registry: Option<&Registry>, subject: String, options: SchemaOptions) -> Layout {
+        let Format::WithSchema(format) = self.format else { return self };
+        let own = schema::of(format, &self, &subject, &options);
+        let registry = registry.filter(|_| self.format.needs_registry()).cloned();
+        let schemas = TopicSchemas { registry, subject, options, own, target: Mutex::default() };
+        Layout { schemas: Some(Arc::new(schemas)), ..self }
+    }
+
+    /// The same format and options with other columns. Its schema is looked up again when it is first written.
+    pub(crate) fn with_columns(&self, columns: Vec<(String, Type)>) -> Layout {
+        let layout = Layout::new(self.format, columns, self.is_wrapped);
+        match self.schemas.as_deref() {
+            Some(old) => layout.with_schemas(old.registry.as_ref(), old.subject.clone(), old.options.clone()),
+            None => layout,
         }
-        self
     }
 
     /// The form in which the engine compares keys: data that names a schema may be equal in different bytes.
     pub(crate) fn own(&self) -> Layout {
         match self.format {
-            Format::Registered(_) => {
-                let (columns, is_wrapped) = (self.columns.clone(), self.columns.len() != 1);
-                Layout { format: Format::Json, columns, is_wrapped, registry: None }
-            }
+            Format::WithSchema(_) => Layout::of_keys(Format::Json, self.columns.clone()),
             _ => self.clone(),
         }
     }
 
-    /// The schema that is written by, where one is needed.
+    /// The schema that has to be registered before records are written.
     pub(crate) fn schema(&self) -> Option<&WrittenSchema> {
-        self.registry.as_ref()?.1.as_deref()
+        let schemas = self.schemas.as_ref().filter(|schemas| schemas.registry.is_some())?;
+        schemas.own.as_ref().filter(|_| schemas.options.id.is_none())
     }
 
-    /// Refuses to write what can only be read.
+    /// Refuses columns from which no schema can be made, unless the statement names a schema.
     pub(crate) fn check_written(&self, at: usize) -> Result<()> {
-        match self.format {
-            Format::Registered(name) if self.schema().is_none() && !self.columns.is_empty() => {
-                let columns: Vec<String> = self.columns.iter().map(|(name, of)| format!("{name} {of}")).collect();
-                let what = columns.join(", ");
-                Err(crate::Refused::unsupported(
-                    at,
-                    format!("{name} has no place for ({what}) here; CAST them, or write JSON"),
-                ))
-            }
-            _ => Ok(()),
+        let lacks_schema = |schemas: &TopicSchemas| schemas.own.is_none() && schemas.options.id.is_none();
+        if self.columns.is_empty() || !self.schemas.as_deref().is_some_and(lacks_schema) {
+            return Ok(());
         }
+        let columns: Vec<String> = self.columns.iter().map(|(name, of)| format!("{name} {of}")).collect();
+        let (name, columns) = (self.format.name(), columns.join(", "));
+        refuse(at, format!("{name} has no place for a name or type in ({columns}); rename or CAST it, or write JSON"))
     }
 
     /// Says why columns have no place in their format.
@@ -201,8 +219,15 @@ impl Layout {
                 Some((name, of)) => refuse(at, format!("{name} is {of}, and in JSON a MAP's keys have to be STRING")),
                 None => Ok(()),
             },
-            Format::Registered(_) | Format::None => Ok(()),
+            Format::WithSchema(PROTOBUF_NOSR) => self.check_written(at),
+            Format::WithSchema(_) | Format::None => Ok(()),
         }
+    }
+
+    /// Fetches the schema that these bytes name, if they name one. [`Layout::decode`] finds it in the cache then.
+    pub(crate) fn fetch_schema(&self, bytes: Option<&[u8]>) -> std::result::Result<(), String> {
+        let registry = self.schemas.as_ref().and_then(|schemas| schemas.registry.as_ref());
+        registry.zip(bytes).map_or(Ok(()), |(registry, bytes)| registry.fetch(bytes))
     }
 
     /// Reads those columns that `wants` asks for; `None` when the bytes are something else.
@@ -223,10 +248,7 @@ impl Layout {
             },
             Format::Delimited(delimiter) => delimited::read(bytes, delimiter, &self.columns, wants, found),
             Format::Json => self.decode_json(Reader::new(std::str::from_utf8(bytes).ok()?), wants, found),
-            Format::Registered(_) => {
-                let (kind, text) = self.registry.as_ref()?.0.read(bytes)?;
-                self.decode_json(Reader::of_registered(&text, kind), wants, found)
-            }
+            Format::WithSchema(_) => self.decode_json(Reader::new(&self.schemas.as_ref()?.read(bytes)?), wants, found),
         }
     }
 
@@ -252,19 +274,19 @@ impl Layout {
     /// # Errors
     /// Says why it cannot be done.
     pub(crate) fn write(&self, values: &[Value]) -> std::result::Result<Option<Vec<u8>>, String> {
-        let (Format::Registered(kind), Some(Registry(schemas, Some(schema)))) = (self.format, &self.registry) else {
+        let Some(schemas) = self.schemas.as_ref().filter(|_| !self.columns.is_empty()) else {
             return Ok(self.encode(values));
         };
-        let times = if kind == "AVRO" { Times::Avro } else { Times::Numbers };
-        let mut text = String::with_capacity(16 * values.len());
-        match &self.columns[..] {
-            [(_, of)] if !self.is_wrapped => json::write(&values[0], of, times, &mut text),
-            columns => {
-                let fields = columns.iter().map(|(name, of)| (name.as_str(), of)).zip(values);
-                json::write_object(fields, times, &mut text);
-            }
-        }
-        schemas.write(schema, &text).map(Some)
+        let in_subject =
+            |why: String| format!("a record cannot be written by the schema of {}: {why}", schemas.subject);
+        let target = schemas.target().map_err(in_subject)?;
+        let data = match &self.columns[..] {
+            // Serializers write a single null as no bytes at all.
+            [_] if !self.is_wrapped && values[0].is_null() => return Ok(None),
+            [(_, of)] if !self.is_wrapped => target.codec.write_value(&values[0], of),
+            columns => target.codec.write_columns(columns, values),
+        };
+        Ok(Some([&target.prefix[..], &data.map_err(in_subject)?].concat()))
     }
 
     /// Writes the columns' values in a format that needs no schema; `None` for a key that is no key at all.
@@ -272,10 +294,10 @@ impl Layout {
         match self.format {
             Format::None => None,
             // A topic whose keys nobody has named has none.
-            Format::Registered(_) if self.columns.is_empty() => None,
+            Format::WithSchema(_) if self.columns.is_empty() => None,
             Format::Kafka => kafka::write(values.first()?),
             Format::Delimited(delimiter) => Some(delimited::write(values, delimiter, &self.columns)),
-            Format::Registered(name) => unreachable!("{name} needs a schema"),
+            Format::WithSchema(name) => unreachable!("{name} needs a schema"),
             Format::Json => {
                 let mut text = String::with_capacity(16 * values.len());
                 match &self.columns[..] {
@@ -295,7 +317,7 @@ impl Layout {
         let mut reader = Reader::new(text);
         match self.format {
             Format::None => None,
-            Format::Registered(_) => {
+            Format::WithSchema(_) => {
                 let mut values = vec![Value::Null; self.columns.len()];
                 self.decode_json(reader, |_| true, |at, value| values[at] = value)?;
                 self.write(&values).ok().flatten()
@@ -312,12 +334,7 @@ impl Layout {
         let mut text = String::new();
         match self.format {
             Format::None => return None,
-            Format::Registered(_) => {
-                let mut values = vec![Value::Null; self.columns.len()];
-                self.decode(bytes, |_| true, |at, value| values[at] = value)?;
-                let fields = self.columns.iter().map(|(name, of)| (name.as_str(), of)).zip(&values);
-                json::write_object(fields, Times::Numbers, &mut text);
-            }
+            Format::WithSchema(_) => return self.schemas.as_ref()?.read(bytes),
             Format::Json => text.push_str(std::str::from_utf8(bytes).ok()?),
             Format::Delimited(_) => json::write_text(std::str::from_utf8(bytes).ok()?, &mut text),
             Format::Kafka => {

@@ -1,47 +1,50 @@
 //! The schemas that queries write their values by, made from columns.
 
+use super::{Layout, SchemaOptions};
 use crate::types::Type;
-use std::fmt::Write as _;
+use schemas::SchemaType;
+use std::collections::BTreeSet;
 
 /// A schema that a registry has to know before values of a topic are written.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct WrittenSchema {
     /// The subject in the registry.
     pub subject: String,
-    /// One of [`crate::REGISTERED`].
-    pub kind: &'static str,
+    /// Its format.
+    pub kind: SchemaType,
     /// The schema.
     pub text: String,
 }
 
-/// Names of Avro records are those that ksqlDB gives them.
-const RECORD: &str = "KsqlDataSourceSchema";
-const NAMESPACE: &str = "io.confluent.ksql.avro_schemas";
+/// The default names of Avro records and Protobuf messages are those that ksqlDB gives them.
+const RECORD: &str = "io.confluent.ksql.avro_schemas.KsqlDataSourceSchema";
+const MESSAGE: &str = "ConnectDefault1";
 
-/// The schema of an object with these fields; `None` where the format has no place for one of them.
-pub(super) fn of(kind: &str, columns: &[(String, Type)]) -> Option<String> {
-    if kind != "JSON_SR" && !columns.iter().all(|(name, of)| is_name(name) && has_names(of)) {
-        return None;
-    }
-    match kind {
-        "AVRO" => avro_record(RECORD, columns, true),
-        "PROTOBUF" => Some(format!("syntax = \"proto3\";\n\n{}", protobuf("ConnectDefault1", columns, 0)?)),
-        _ => json_object(columns),
-    }
+/// The schema of a layout's columns; `None` where the format has no place for one of them.
+pub(super) fn of(format: &str, layout: &Layout, subject: &str, options: &SchemaOptions) -> Option<WrittenSchema> {
+    let of = match &layout.columns[..] {
+        [] => return None,
+        [(_, of)] if !layout.is_wrapped => of.clone(),
+        columns => Type::Struct(columns.into()),
+    };
+    let full_name = options.full_name.as_deref();
+    let (kind, text) = match (format, &of) {
+        ("JSON_SR", _) => (SchemaType::Json, json(&of)?),
+        _ if !has_names(&of) => return None,
+        ("AVRO", Type::Struct(fields)) => (SchemaType::Avro, avro_record(full_name.unwrap_or(RECORD), fields)?),
+        ("AVRO", _) => (SchemaType::Avro, avro(&of, split(RECORD).1)?),
+        _ => (SchemaType::Protobuf, protobuf(full_name.unwrap_or(MESSAGE), &layout.columns, options.has_wrappers)?),
+    };
+    Some(WrittenSchema { subject: subject.to_owned(), kind, text })
 }
 
-/// The schema of one value that stands in no object.
-pub(super) fn of_one(kind: &str, columns: &[(String, Type)]) -> Option<String> {
-    let [(name, of)] = columns else { return None };
-    match kind {
-        "AVRO" if has_names(of) => avro(of, RECORD),
-        "JSON_SR" => json(of),
-        _ => None,
-    }
-    .filter(|_| !name.is_empty())
+/// The namespace or package of a full name, and the rest.
+fn split(full_name: &str) -> (Option<&str>, &str) {
+    full_name.rsplit_once('.').map_or((None, full_name), |(namespace, name)| (Some(namespace), name))
 }
 
-fn is_name(name: &str) -> bool {
+/// Whether Avro and Protobuf allow a name.
+pub(crate) fn is_name(name: &str) -> bool {
     !name.starts_with(|c: char| c.is_ascii_digit()) && name.chars().all(|c| c.is_ascii_alphanumeric() || c == '_')
 }
 
@@ -59,13 +62,14 @@ fn quoted(text: &str) -> String {
     quoted
 }
 
-fn avro_record(name: &str, fields: &[(String, Type)], is_first: bool) -> Option<String> {
+fn avro_record(full_name: &str, fields: &[(String, Type)]) -> Option<String> {
+    let (namespace, name) = split(full_name);
     let field = |(field, of): &(String, Type)| {
         let of = avro(of, &format!("{name}_{field}"))?;
         Some(format!("{{\"name\":\"{field}\",\"type\":[\"null\",{of}],\"default\":null}}"))
     };
     let fields = fields.iter().map(field).collect::<Option<Vec<String>>>()?.join(",");
-    let namespace = if is_first { format!("\"namespace\":\"{NAMESPACE}\",") } else { String::new() };
+    let namespace = namespace.map(|namespace| format!("\"namespace\":\"{namespace}\",")).unwrap_or_default();
     Some(format!("{{\"type\":\"record\",\"name\":\"{name}\",{namespace}\"fields\":[{fields}]}}"))
 }
 
@@ -89,55 +93,93 @@ fn avro(of: &Type, name: &str) -> Option<String> {
         Type::Map(key, of) if **key == Type::String => {
             format!("{{\"type\":\"map\",\"values\":[\"null\",{}]}}", avro(of, name)?)
         }
-        Type::Struct(fields) => avro_record(name, fields, false)?,
+        Type::Struct(fields) => avro_record(name, fields)?,
         _ => return None,
     })
 }
 
-/// A message. Scalars are `optional`, so that `NULL` is no zero.
-fn protobuf(name: &str, fields: &[(String, Type)], depth: usize) -> Option<String> {
-    let (indent, mut text) = ("  ".repeat(depth), String::new());
-    writeln!(text, "{indent}message {name} {{").ok()?;
-    for (number, (field, of)) in (1..).zip(fields) {
-        let (label, of) = match of {
-            Type::Array(of) => ("repeated ", of.as_ref()),
-            Type::Map(..) => ("", of),
-            of => ("optional ", of),
-        };
-        let (of, inner) = match of {
-            Type::Map(key, value) => {
-                let (value, inner) = protobuf_type(value, field)?;
-                let key = protobuf_type(key, field)?.0;
-                (format!("map<{key}, {value}>"), inner)
-            }
-            of => protobuf_type(of, field)?,
-        };
-        if let Some((name, fields)) = inner {
-            text.push_str(&protobuf(&name, fields, depth + 1)?);
-        }
-        writeln!(text, "{indent}  {label}{of} {field} = {number};").ok()?;
-    }
-    writeln!(text, "{indent}}}").ok()?;
-    Some(text)
+fn protobuf(full_name: &str, fields: &[(String, Type)], has_wrappers: bool) -> Option<String> {
+    let (package, name) = split(full_name);
+    let mut file = ProtoFile { imports: BTreeSet::new(), has_wrappers };
+    let message = file.message(name, fields)?;
+    let package = package.map(|package| format!("package {package};\n")).unwrap_or_default();
+    let imports: String = file.imports.iter().map(|path| format!("import \"{path}.proto\";\n")).collect();
+    Some(format!("syntax = \"proto3\";\n{package}{imports}\n{message}"))
 }
 
-/// A type's name, and the message that it needs.
-#[expect(clippy::type_complexity, reason = "two results for the function above")]
-fn protobuf_type<'a>(of: &'a Type, field: &str) -> Option<(String, Option<(String, &'a [(String, Type)])>)> {
-    let name = match of {
-        Type::Boolean => "bool",
-        Type::Int => "int32",
-        Type::BigInt => "int64",
-        Type::Double => "double",
-        Type::String => "string",
-        Type::Bytes => "bytes",
-        Type::Struct(fields) => {
-            let name = format!("ConnectDefault_{field}");
-            return Some((name.clone(), Some((name, fields))));
+/// A Protobuf file while it is written.
+struct ProtoFile {
+    imports: BTreeSet<&'static str>,
+    has_wrappers: bool,
+}
+
+impl ProtoFile {
+    /// Scalars are `optional` or wrapped, so that a reader can tell `NULL` from zero.
+    fn message(&mut self, name: &str, fields: &[(String, Type)]) -> Option<String> {
+        let mut body = String::new();
+        for (number, (field, of)) in (1..).zip(fields) {
+            let item = match of {
+                Type::Array(item) | Type::Map(_, item) => item.as_ref(),
+                of => of,
+            };
+            let item_name = self.type_name(item, field)?;
+            if let Type::Struct(fields) = item {
+                body.push_str(&self.message(&item_name, fields)?);
+            }
+            let declared = match (of, scalar(of)) {
+                (Type::Array(_), _) => format!("repeated {item_name}"),
+                (Type::Map(key, _), _) if !matches!(**key, Type::Double | Type::Bytes) => {
+                    format!("map<{}, {item_name}>", scalar(key)?.0)
+                }
+                (Type::Map(..), _) => return None,
+                (_, Some((_, wrapper))) if self.has_wrappers => {
+                    self.imported("google/protobuf/wrappers", &format!("google.protobuf.{wrapper}"))
+                }
+                _ => format!("optional {item_name}"),
+            };
+            body.push_str(&format!("{declared} {field} = {number}{};\n", self.options(item)));
         }
+        Some(format!("message {name} {{\n{body}}}\n"))
+    }
+
+    /// `None` for arrays and maps, which Protobuf cannot nest.
+    fn type_name(&mut self, of: &Type, field: &str) -> Option<String> {
+        Some(match of {
+            Type::Decimal(..) => self.imported("confluent/type/decimal", "confluent.type.Decimal"),
+            Type::Date => self.imported("google/type/date", "google.type.Date"),
+            Type::Time => self.imported("google/type/timeofday", "google.type.TimeOfDay"),
+            Type::Timestamp => self.imported("google/protobuf/timestamp", "google.protobuf.Timestamp"),
+            Type::Struct(_) => format!("ConnectDefault_{field}"),
+            of => scalar(of)?.0.to_owned(),
+        })
+    }
+
+    fn imported(&mut self, path: &'static str, name: &str) -> String {
+        self.imports.insert(path);
+        name.to_owned()
+    }
+
+    /// Kafka Connect reads a decimal's precision and scale from an option of its field.
+    fn options(&mut self, of: &Type) -> String {
+        let Type::Decimal(precision, scale) = of else { return String::new() };
+        self.imports.insert("confluent/meta");
+        let parameter = |key: &str, value: &u32| format!("{{ key: \"{key}\", value: \"{value}\" }}");
+        let (precision, scale) = (parameter("precision", precision), parameter("scale", scale));
+        format!(" [(confluent.field_meta) = {{ params: [{precision}, {scale}] }}]")
+    }
+}
+
+/// The name of a Protobuf scalar, and that of its wrapper message.
+fn scalar(of: &Type) -> Option<(&'static str, &'static str)> {
+    Some(match of {
+        Type::Boolean => ("bool", "BoolValue"),
+        Type::Int => ("int32", "Int32Value"),
+        Type::BigInt => ("int64", "Int64Value"),
+        Type::Double => ("double", "DoubleValue"),
+        Type::String => ("string", "StringValue"),
+        Type::Bytes => ("bytes", "BytesValue"),
         _ => return None,
-    };
-    Some((name.to_owned(), None))
+    })
 }
 
 fn json_object(fields: &[(String, Type)]) -> Option<String> {

@@ -198,7 +198,7 @@ fn is_keyed_by(relation: &Relation, by: &[Expr]) -> bool {
 /// How the key of groups is written: as that of the rows where it has a place in that format.
 fn key_of(at: usize, format: Format, by: &[Expr]) -> Result<Layout> {
     let columns = by.iter().enumerate().map(|(at, one)| (format!("K{at}"), one.of.clone())).collect();
-    let mut key = Layout { format, columns, is_wrapped: by.len() != 1, registry: None };
+    let mut key = Layout::of_keys(format, columns);
     if key.format == Format::None || key.check(at, true).is_err() {
         key.format = Format::Json;
     }

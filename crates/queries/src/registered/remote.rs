@@ -1,0 +1,239 @@
+//! A schema registry that is asked over HTTP, for a cluster that does not keep its schemas in its own `_schemas`.
+//!
+//! Each request has a connection of its own, since there is only about one for each schema.
+
+use super::Cache;
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use http_body_util::{BodyExt, Limited};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use hyper::{Method, Request, StatusCode, Uri};
+use hyper_util::rt::TokioIo;
+use net::{TlsClient, TlsSettings};
+use parking_lot::Mutex;
+use schemas::{Import, Schema, SchemaType};
+use serde::Deserialize;
+use serde_json::json;
+use sql::WrittenSchema;
+use std::error::Error;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpStream;
+
+const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+const ANSWER_BYTES_MAX: usize = 16 << 20;
+/// The most schemas that one may refer to, directly or not. It also ends a cycle of references.
+const REFERENCES_MAX: usize = 100;
+
+type Failure = Box<dyn Error + Send + Sync>;
+
+/// A registry at an address, with Confluent's REST API.
+pub struct RemoteRegistry {
+    url: Uri,
+    tls: Option<TlsClient>,
+    authorization: Option<String>,
+    cache: Mutex<Cache>,
+}
+
+/// The registry's answer about a schema. Each call fills in some of the fields.
+#[derive(Deserialize)]
+#[serde(rename_all = "camelCase")]
+struct Version {
+    id: Option<i32>,
+    schema: Option<String>,
+    schema_type: Option<String>,
+    #[serde(default)]
+    references: Vec<Reference>,
+}
+
+#[derive(Deserialize)]
+struct Reference {
+    name: String,
+    subject: String,
+    version: i32,
+}
+
+impl RemoteRegistry {
+    /// The registry at `url`. `config` gives the values of a client's configuration, of which `basic.auth.user.info`
+    /// and `schema.registry.ssl.*` count.
+    ///
+    /// # Errors
+    /// When the address or a config is wrong. The registry is not asked yet.
+    pub fn new(url: &str, config: &dyn Fn(&str) -> Option<String>) -> Result<RemoteRegistry, String> {
+        if url.contains('@') {
+            return Err("the schema registry's address has a login; write it as basic.auth.user.info".to_owned());
+        }
+        let is_http = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.host().is_some();
+        let wrong = || format!("{url} is no address of a schema registry; write one http://HOST:PORT or https://HOST");
+        let url: Uri = url.parse().ok().filter(is_http).ok_or_else(wrong)?;
+        let tls = || TlsSettings::read(&|name| config(&format!("schema.registry.{name}"))).and_then(TlsClient::new);
+        let tls = (url.scheme_str() == Some("https")).then(tls).transpose()?;
+        let login = config("schema.registry.basic.auth.user.info").or_else(|| config("basic.auth.user.info"));
+        let authorization = login.map(|login| format!("Basic {}", STANDARD.encode(login)));
+        Ok(RemoteRegistry { url, tls, authorization, cache: Mutex::default() })
+    }
+
+    pub(super) fn register(&self, schema: &WrittenSchema) -> Result<(), String> {
+        let path = format!("/subjects/{}/versions", encoded(&schema.subject));
+        self.ask(&path, Some(schema))?.map(drop).ok_or_else(|| self.failure(&path, "it does not know this call"))
+    }
+
+    fn fetch(&self, id: i32) -> Result<Option<Schema>, String> {
+        let path = format!("/schemas/ids/{id}");
+        let Some(version) = self.ask(&path, None)? else { return Ok(None) };
+        let (mut imports, mut left) = (Vec::new(), REFERENCES_MAX);
+        self.import(&version.references, &mut imports, &mut left)?;
+        let kind = SchemaType::from_name(version.schema_type.as_deref().unwrap_or("AVRO"));
+        let (kind, text) = kind.zip(version.schema).ok_or_else(|| self.failure(&path, "its answer has no schema"))?;
+        Schema::parse(kind, &text, &imports).map(Some).map_err(|invalid| self.failure(&path, invalid))
+    }
+
+    /// Adds the schemas of these references, each after those that it refers to itself.
+    fn import(&self, references: &[Reference], imports: &mut Vec<Import>, left: &mut usize) -> Result<(), String> {
+        for Reference { name, subject, version } in references {
+            if imports.iter().any(|known| known.name == *name) {
+                continue;
+            }
+            let path = format!("/subjects/{}/versions/{version}?deleted=true", encoded(subject));
+            let too_many = || self.failure(&path, format!("a schema has more than {REFERENCES_MAX} references"));
+            *left = left.checked_sub(1).ok_or_else(too_many)?;
+            let Some(Version { schema: Some(text), references, .. }) = self.ask(&path, None)? else {
+                return Err(self.failure(&path, "a schema refers to this version, which is not there"));
+            };
+            self.import(&references, imports, left)?;
+            imports.push(Import { name: name.clone(), text });
+        }
+        Ok(())
+    }
+
+    /// Gets what is at `path`, or posts a schema there. `None` stands for the status 404.
+    fn ask(&self, path: &str, posted: Option<&WrittenSchema>) -> Result<Option<Version>, String> {
+        let exchange = || -> Result<(StatusCode, Vec<u8>), Failure> {
+            let request = self.request(path, posted)?;
+            let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+            runtime.block_on(async { tokio::time::timeout(REQUEST_TIMEOUT, self.send(request)).await? })
+        };
+        // The caller may be a task of a runtime, within which no other runtime can block.
+        let answered = std::thread::scope(|scope| scope.spawn(exchange).join());
+        let answered = answered.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
+        match answered.map_err(|error| self.failure(path, format!("{error}; check its address")))? {
+            (StatusCode::OK, body) => serde_json::from_slice(&body).map(Some).map_err(|why| self.failure(path, why)),
+            (StatusCode::NOT_FOUND, _) => Ok(None),
+            (StatusCode::UNAUTHORIZED, _) => Err(self.failure(path, "set basic.auth.user.info to USER:PASSWORD")),
+            (status, body) => {
+                let said: String = String::from_utf8_lossy(&body).chars().take(1000).collect();
+                Err(self.failure(path, format!("{status}: {said}")))
+            }
+        }
+    }
+
+    fn request(&self, path: &str, posted: Option<&WrittenSchema>) -> Result<Request<String>, Failure> {
+        let mut request = Request::builder()
+            .method(if posted.is_some() { Method::POST } else { Method::GET })
+            .uri(format!("{}{path}", self.url.path().trim_end_matches('/')))
+            .header(HOST, self.url.authority().expect("the address has a host").as_str())
+            .header(CONTENT_TYPE, "application/vnd.schemaregistry.v1+json");
+        if let Some(authorization) = &self.authorization {
+            request = request.header(AUTHORIZATION, authorization);
+        }
+        let body = posted.map(|schema| json!({"schema": schema.text, "schemaType": schema.kind.name()}).to_string());
+        Ok(request.body(body.unwrap_or_default())?)
+    }
+
+    async fn send(&self, request: Request<String>) -> Result<(StatusCode, Vec<u8>), Failure> {
+        let host = self.url.host().expect("the address has a host");
+        let port = self.url.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
+        let stream = TcpStream::connect(format!("{host}:{port}")).await?;
+        match &self.tls {
+            Some(tls) => send_over(tls.connect(host, stream).await?, request).await,
+            None => send_over(stream, request).await,
+        }
+    }
+
+    fn failure(&self, path: &str, why: impl std::fmt::Display) -> String {
+        format!("the schema registry at {} failed for {path}: {why}", self.url)
+    }
+}
+
+impl sql::Schemas for RemoteRegistry {
+    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, String> {
+        self.cache.lock().get(id, || self.fetch(id))
+    }
+
+    fn latest_id(&self, subject: &str) -> Result<Option<i32>, String> {
+        Ok(self.ask(&format!("/subjects/{}/versions/latest", encoded(subject)), None)?.and_then(|found| found.id))
+    }
+
+    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, String> {
+        Ok(self.ask(&format!("/subjects/{}", encoded(&schema.subject)), Some(schema))?.and_then(|found| found.id))
+    }
+}
+
+async fn send_over<S>(stream: S, request: Request<String>) -> Result<(StatusCode, Vec<u8>), Failure>
+where
+    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
+{
+    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
+    // A failure of the connection also fails the request, which reports it.
+    tokio::spawn(connection);
+    let (head, body) = sender.send_request(request).await?.into_parts();
+    Ok((head.status, Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes().to_vec()))
+}
+
+/// A subject as a segment of a path. Those of Protobuf imports have slashes.
+fn encoded(subject: &str) -> String {
+    let byte = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
+        true => char::from(byte).to_string(),
+        false => format!("%{byte:02X}"),
+    };
+    subject.bytes().map(byte).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::RemoteRegistry;
+    use sql::Schemas;
+    use std::io::{BufRead, BufReader, Write};
+    use std::net::TcpListener;
+
+    /// Answers one request after the other, and returns the head of each.
+    fn answer(listener: &TcpListener, answers: &[(u16, &str)]) -> Vec<String> {
+        let one = |(status, body): &(u16, &str)| {
+            let (mut stream, _) = listener.accept().expect("a connection");
+            let lines = BufReader::new(&stream).lines().map(|line| line.expect("a line"));
+            let head: Vec<String> = lines.take_while(|line| !line.is_empty()).collect();
+            write!(stream, "HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.len()).expect("sent");
+            head.join("\n")
+        };
+        answers.iter().map(one).collect()
+    }
+
+    #[test]
+    fn a_schema_is_fetched_once_with_its_references_and_again_after_a_failure() {
+        let listener = TcpListener::bind("127.0.0.1:0").expect("a port");
+        let url = format!("http://{}/sr/", listener.local_addr().expect("an address"));
+        let config = |name: &str| (name == "basic.auth.user.info").then(|| "a:b".to_owned());
+        let registry = RemoteRegistry::new(&url, &config).expect("an address");
+        let schema = r#"{"schemaType": "PROTOBUF", "schema": "import \"a/p.proto\"; message M { optional P p = 1; }",
+            "references": [{"name": "a/p.proto", "subject": "a/p.proto", "version": 2}]}"#;
+        let answers = [(503, "busy"), (200, schema), (200, r#"{"schema": "message P {}"}"#), (404, "{}")];
+        let (heads, found) = std::thread::scope(|scope| {
+            let server = scope.spawn(move || answer(&listener, &answers));
+            let found = [7, 7, 7, 8].map(|id| registry.by_id(id).map(|schema| schema.is_some()));
+            (server.join().expect("the server"), found)
+        });
+        assert!(found[0].as_ref().is_err_and(|why| why.contains("busy")), "{found:?}");
+        assert_eq!(found[1..], [Ok(true), Ok(true), Ok(false)]);
+        assert!(heads[2].starts_with("GET /sr/subjects/a%2Fp.proto/versions/2?"), "{heads:?}");
+        assert!(heads.iter().all(|head| head.contains("authorization: Basic YTpi")), "{heads:?}");
+    }
+
+    #[test]
+    fn wrong_addresses_are_refused() {
+        for url in ["localhost:8081", "ftp://a", "http://user:secret@a"] {
+            let refused = RemoteRegistry::new(url, &|_| None).map(drop).expect_err(url);
+            assert!(!refused.contains("secret"), "{refused}");
+        }
+    }
+}

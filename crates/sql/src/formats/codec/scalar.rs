@@ -1,0 +1,167 @@
+//! Bytes, decimals and times in the JSON forms of Avro and Protobuf. All other scalars are the same in each form.
+//!
+//! | | Avro | Protobuf |
+//! |---|---|---|
+//! | `BYTES` | a character for each byte | Base64 |
+//! | `DECIMAL` | the bytes of the unscaled number | `{"value": its bytes, "precision": 4, "scale": 2}` |
+//! | `DATE` | days since 1970 | `{"year": 2026, "month": 1, "day": 31}` |
+//! | `TIME` | milliseconds since midnight | `{"hours": 12, "minutes": 0, "seconds": 0, "nanos": 0}` |
+//! | `TIMESTAMP` | milliseconds since 1970 | `"2026-01-31T12:00:00Z"` |
+
+use crate::decimal::{DIGITS_MAX, Decimal, Rounding, power_of_ten};
+use crate::encoding::{base64, read_base64};
+use crate::formats::shape::Shape;
+use crate::json::{self, Times};
+use crate::types::Type;
+use crate::value::Value;
+use jiff::civil::{Date, DateTime, date};
+use jiff::{SignedDuration, Span};
+use schemas::SchemaType;
+use serde_json::{Value as Json, json};
+
+const EPOCH: Date = date(1970, 1, 1);
+
+/// Writes a scalar of the format `kind` as the format `JSON` has it. `of` is its type in the schema.
+pub(super) fn read(kind: SchemaType, json: &Json, of: &Type, to: &mut String) -> Option<()> {
+    let part = |name: &str| json[name].as_i64();
+    let value = match (kind, of) {
+        (SchemaType::Avro, Type::Bytes) => Value::Bytes(bytes_of(json.as_str()?)?.into()),
+        (SchemaType::Avro, Type::Decimal(_, scale)) => decimal(&bytes_of(json.as_str()?)?, i64::from(*scale))?,
+        (SchemaType::Protobuf, Type::Decimal(..)) => decimal(&read_base64(json["value"].as_str()?)?, part("scale")?)?,
+        (SchemaType::Protobuf, Type::Date) => days(part("year")?, part("month")?, part("day")?).unwrap_or_default(),
+        (SchemaType::Protobuf, Type::Time) => {
+            let seconds = (part("hours")? * 60 + part("minutes")?) * 60 + part("seconds")?;
+            Value::Time(i32::try_from(seconds * 1000 + part("nanos")? / 1_000_000).ok()?)
+        }
+        (SchemaType::Protobuf, Type::Timestamp) => {
+            let time: DateTime = json.as_str()?.strip_suffix('Z')?.parse().ok()?;
+            let nanos = time.duration_since(EPOCH.at(0, 0, 0, 0)).as_nanos();
+            Value::Timestamp(i64::try_from(nanos.div_euclid(1_000_000)).ok()?)
+        }
+        // Protobuf's JSON has numbers of 64 bits in quotes.
+        (SchemaType::Protobuf, Type::BigInt) if json.is_string() => {
+            to.push_str(json.as_str()?);
+            return Some(());
+        }
+        _ => {
+            to.push_str(&json.to_string());
+            return Some(());
+        }
+    };
+    json::write(&value, of, Times::Numbers, to);
+    Some(())
+}
+
+/// Writes a value of the type `of` for a field of the type `field`.
+pub(super) fn write(kind: SchemaType, value: &Value, of: &Type, field: &Type, to: &mut String) -> Result<(), String> {
+    let converted = match (kind, value, field) {
+        (_, Value::Null, _) => Some(Json::Null),
+        (SchemaType::Avro, Value::Bytes(bytes), Type::Bytes) => Some(letters(bytes).into()),
+        (SchemaType::Avro, _, Type::Decimal(..)) => crate::cast::to_decimal(value).map(|one| one.to_string().into()),
+        (SchemaType::Protobuf, _, Type::Decimal(precision, scale)) => decimal_message(value, *precision, *scale),
+        (SchemaType::Protobuf, _, Type::Date | Type::Time | Type::Timestamp) => time_message(value, field),
+        // A STRING column can read any scalar, so it writes what it has read.
+        (_, Value::Text(text), Type::Boolean | Type::Int | Type::BigInt | Type::Double) => {
+            crate::cast::read(text, field).and_then(|read| crate::to_json(&read, field).parse().ok())
+        }
+        _ => {
+            json::write(value, of, Times::Numbers, to);
+            return Ok(());
+        }
+    };
+    let wrong = || format!("{} is no {field}", crate::to_text(value, of));
+    to.push_str(&converted.ok_or_else(wrong)?.to_string());
+    Ok(())
+}
+
+/// The default value of a Protobuf type.
+pub(super) fn zero(shape: &Shape) -> &'static str {
+    match shape {
+        Shape::Scalar(Type::Boolean) => "false",
+        Shape::Scalar(Type::Int | Type::BigInt | Type::Double) => "0",
+        Shape::Scalar(Type::String | Type::Bytes) => "\"\"",
+        Shape::Scalar(Type::Timestamp) => "\"1970-01-01T00:00:00Z\"",
+        Shape::Scalar(_) | Shape::Array(_) | Shape::Map(..) | Shape::Record(_) | Shape::Json => "{}",
+    }
+}
+
+/// A negative scale stands for zeros before the point, as in Java's BigDecimal.
+fn decimal(bytes: &[u8], scale: i64) -> Option<Value> {
+    let (unscaled, digits) = (number_of(bytes)?, u32::try_from(scale.unsigned_abs()).ok()?);
+    Some(Value::decimal(match scale < 0 {
+        true => Decimal { unscaled: unscaled.checked_mul(power_of_ten(digits)?)?, scale: 0 },
+        false => Decimal { unscaled, scale: Some(digits).filter(|digits| *digits <= DIGITS_MAX)? },
+    }))
+}
+
+/// The message carries its scale, so a value with more digits than the field declares keeps them.
+fn decimal_message(value: &Value, precision: u32, scale: u32) -> Option<Json> {
+    let number = crate::cast::to_decimal(value)?;
+    let number = number.with_scale(scale.max(number.scale), Rounding::Down)?;
+    let precision = precision.max(number.digits());
+    Some(json!({"value": base64(&shortest(number.unscaled)), "precision": precision, "scale": number.scale}))
+}
+
+/// `None` for a date without a month or a day, which `google.type.Date` allows and SQL reads as `NULL`.
+fn days(year: i64, month: i64, day: i64) -> Option<Value> {
+    let day = Date::new(year.try_into().ok()?, month.try_into().ok()?, day.try_into().ok()?).ok()?;
+    Some(Value::Date((day - EPOCH).get_days()))
+}
+
+fn time_message(value: &Value, field: &Type) -> Option<Json> {
+    let number = match (value, field) {
+        (Value::Date(number), Type::Date) | (Value::Time(number), Type::Time) | (Value::Int(number), _) => {
+            i64::from(*number)
+        }
+        (Value::Timestamp(number), Type::Timestamp) | (Value::BigInt(number), _) => *number,
+        _ => return None,
+    };
+    if *field == Type::Date {
+        let day = EPOCH.checked_add(Span::new().try_days(number).ok()?).ok()?;
+        return Some(json!({"year": day.year(), "month": day.month(), "day": day.day()}));
+    }
+    let time = EPOCH.at(0, 0, 0, 0).checked_add(SignedDuration::from_millis(number)).ok()?;
+    if *field == Type::Timestamp {
+        return Some(format!("{time}Z").into());
+    }
+    let nanos = time.subsec_nanosecond();
+    Some(json!({"hours": time.hour(), "minutes": time.minute(), "seconds": time.second(), "nanos": nanos}))
+}
+
+/// A text with a character for each byte.
+fn letters(bytes: &[u8]) -> String {
+    bytes.iter().copied().map(char::from).collect()
+}
+
+/// The bytes of such a text.
+fn bytes_of(letters: &str) -> Option<Vec<u8>> {
+    letters.chars().map(|letter| u8::try_from(u32::from(letter)).ok()).collect()
+}
+
+/// The shortest form of a number in two's complement.
+fn shortest(number: i128) -> Vec<u8> {
+    let bytes = number.to_be_bytes();
+    let sign = if number < 0 { 0xff } else { 0 };
+    let is_needed = |at: &usize| bytes[*at] != sign || (bytes[at + 1] ^ sign) & 0x80 != 0;
+    bytes[(0..15).find(is_needed).unwrap_or(15)..].to_vec()
+}
+
+/// The opposite of [`shortest`]. No bytes are 0, and an Avro `fixed` may repeat the sign beyond 16 bytes.
+fn number_of(bytes: &[u8]) -> Option<i128> {
+    let first = if bytes.first().is_some_and(|first| first & 0x80 != 0) { -1 } else { 0 };
+    bytes.iter().try_fold(first, |number: i128, byte| number.checked_mul(256)?.checked_add(i128::from(*byte)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{number_of, shortest};
+
+    #[test]
+    fn numbers_are_in_twos_complement() {
+        for number in [0, 1, 127, 128, -1, -128, -129, 62_500_000, i128::MAX, i128::MIN] {
+            assert_eq!(number_of(&shortest(number)), Some(number));
+        }
+        assert_eq!([shortest(127), shortest(128), shortest(-128)], [vec![127], vec![0, 128], vec![128]]);
+        assert_eq!((number_of(&[0xff; 20]), number_of(&[0x7f; 17])), (Some(-1), None));
+    }
+}

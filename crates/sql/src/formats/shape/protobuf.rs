@@ -1,0 +1,73 @@
+//! The shape of a Protobuf message. Decimals, dates and times are the messages that Kafka Connect uses for them.
+
+use super::{Field, Shape, Walk, decimal};
+use crate::types::Type;
+use prost_reflect::{FieldDescriptor, Kind, MapKey, MessageDescriptor};
+
+/// The scale of a decimal field that declares none. Each value carries its own, which is rounded to this.
+const SCALE_UNDECLARED: u32 = 9;
+
+pub(super) fn record(message: &MessageDescriptor, walk: &mut Walk) -> Shape {
+    walk.enter(Some(message.full_name()), |walk| {
+        let field = |field: FieldDescriptor| Field {
+            name: field.name().to_owned(),
+            shape: of_field(&field, walk),
+            is_nullable: false,
+            has_default: true,
+        };
+        Shape::Record(message.fields().map(field).collect())
+    })
+}
+
+fn of_field(field: &FieldDescriptor, walk: &mut Walk) -> Shape {
+    walk.parts += 1;
+    match field.kind() {
+        Kind::Message(entry) if field.is_map() => {
+            let key = scalar(&entry.map_entry_key_field().kind()).expect("Protobuf allows only scalars as keys");
+            Shape::Map(key, Box::new(item(&entry.map_entry_value_field().kind(), field, walk)))
+        }
+        kind if field.is_list() => Shape::Array(Box::new(item(&kind, field, walk))),
+        kind => item(&kind, field, walk),
+    }
+}
+
+/// One value of a field.
+fn item(kind: &Kind, field: &FieldDescriptor, walk: &mut Walk) -> Shape {
+    let Kind::Message(message) = kind else { return scalar(kind).map_or(Shape::Json, Shape::Scalar) };
+    match message.full_name() {
+        "confluent.type.Decimal" => {
+            decimal(parameter(field, "precision"), parameter(field, "scale").unwrap_or(SCALE_UNDECLARED))
+        }
+        "google.protobuf.Timestamp" => Shape::Scalar(Type::Timestamp),
+        "google.type.Date" => Shape::Scalar(Type::Date),
+        "google.type.TimeOfDay" => Shape::Scalar(Type::Time),
+        _ if message.parent_file().name() == "google/protobuf/wrappers.proto" => {
+            let wrapped = message.get_field(1).and_then(|value| scalar(&value.kind()));
+            wrapped.map_or(Shape::Json, Shape::Scalar)
+        }
+        // Duration, Struct, Any and the other well-known types have JSON forms of their own.
+        _ if message.package_name() == "google.protobuf" => Shape::Json,
+        _ => record(message, walk),
+    }
+}
+
+fn scalar(kind: &Kind) -> Option<Type> {
+    Some(match kind {
+        Kind::Bool => Type::Boolean,
+        Kind::Int32 | Kind::Sint32 | Kind::Sfixed32 => Type::Int,
+        Kind::Uint32 | Kind::Fixed32 => Type::BigInt,
+        Kind::Int64 | Kind::Sint64 | Kind::Sfixed64 | Kind::Uint64 | Kind::Fixed64 => Type::BigInt,
+        Kind::Float | Kind::Double => Type::Double,
+        Kind::String | Kind::Enum(_) => Type::String,
+        Kind::Bytes => Type::Bytes,
+        Kind::Message(_) => return None,
+    })
+}
+
+/// A number among the `params` of the option `confluent.field_meta`.
+fn parameter(field: &FieldDescriptor, name: &str) -> Option<u32> {
+    let options = field.options();
+    let (_, meta) = options.extensions().find(|(extension, _)| extension.full_name() == "confluent.field_meta")?;
+    let parameters = meta.as_message()?.get_field_by_name("params")?;
+    parameters.as_map()?.get(&MapKey::String(name.to_owned()))?.as_str()?.parse().ok()
+}

@@ -1,0 +1,64 @@
+//! A schema registry in memory, for tests of statements. It checks no compatibility.
+
+use super::{Schemas, WrittenSchema};
+use schemas::{Invalid, Schema};
+use std::collections::BTreeMap;
+use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+
+/// A schema registry in memory.
+#[derive(Default)]
+pub struct TestRegistry(Mutex<Known>);
+
+#[derive(Default)]
+struct Known {
+    schemas: BTreeMap<i32, Arc<Schema>>,
+    /// The ids of each subject, oldest first.
+    subjects: BTreeMap<String, Vec<i32>>,
+}
+
+impl TestRegistry {
+    /// Adds a version to the schema's subject, with this id or the next free one, and returns the id.
+    ///
+    /// # Errors
+    /// When the text is no schema.
+    pub fn register(&self, schema: &WrittenSchema, id: Option<i32>) -> Result<i32, Invalid> {
+        // A real registry keeps its own spelling of the text, which has to mean the same.
+        let kept = Schema::parse(schema.kind, &schema.text, &[])?.text();
+        let parsed = Schema::parse(schema.kind, &kept, &[])?;
+        let mut known = self.known();
+        let id = id.unwrap_or_else(|| known.schemas.last_key_value().map_or(1, |(last, _)| last + 1));
+        known.schemas.insert(id, Arc::new(parsed));
+        known.subjects.entry(schema.subject.clone()).or_default().push(id);
+        Ok(id)
+    }
+
+    /// Registers the schemas of a stream or table whose subjects have none, as an engine does when it makes the topic.
+    ///
+    /// # Errors
+    /// When a text is no schema.
+    pub fn register_absent(&self, source: &crate::Source) -> Result<(), Invalid> {
+        let mut absent = source.written_schemas().filter(|schema| !self.known().subjects.contains_key(&schema.subject));
+        absent.try_for_each(|schema| self.register(schema, None).map(drop))
+    }
+
+    fn known(&self) -> MutexGuard<'_, Known> {
+        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl Schemas for TestRegistry {
+    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, String> {
+        Ok(self.known().schemas.get(&id).cloned())
+    }
+
+    fn latest_id(&self, subject: &str) -> Result<Option<i32>, String> {
+        Ok(self.known().subjects.get(subject).and_then(|ids| ids.last().copied()))
+    }
+
+    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, String> {
+        let text = Schema::parse(schema.kind, &schema.text, &[]).map_err(|invalid| invalid.to_string())?.text();
+        let known = self.known();
+        let mut ids = known.subjects.get(&schema.subject).into_iter().flatten().copied();
+        Ok(ids.find(|id| known.schemas[id].text() == text))
+    }
+}

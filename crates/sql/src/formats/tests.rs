@@ -1,0 +1,157 @@
+//! Formats with schemas, by the bytes that other programs write and read. `testdata/schemas.sql` has the statements.
+
+use crate::{Catalog, Inserted, Outcome, TestRegistry, WrittenSchema};
+use schemas::SchemaType;
+use std::sync::Arc;
+use topology::{TestDriver, TestRecord};
+
+/// A catalog whose registry has these Avro schemas, with ids from 1 on.
+fn catalog(schemas: &[(&str, &str)]) -> (Catalog, Arc<TestRegistry>) {
+    let registry = Arc::new(TestRegistry::default());
+    for (subject, text) in schemas {
+        let schema = WrittenSchema { subject: (*subject).to_owned(), kind: SchemaType::Avro, text: (*text).to_owned() };
+        registry.register(&schema, None).expect("a schema");
+    }
+    (Catalog::new(|| 0).with_schemas(registry.clone()), registry)
+}
+
+fn run(catalog: &mut Catalog, statement: &str) -> Outcome {
+    catalog.execute(statement).unwrap_or_else(|why| panic!("{}", why.in_text(statement)))
+}
+
+const FARE: &str = r#"{"type": "record", "name": "R", "fields": [
+    {"name": "fare", "type": {"type": "bytes", "logicalType": "decimal", "precision": 8, "scale": 2}}]}"#;
+/// Schema 1, and two bytes of the unscaled number 1250.
+const FARE_12_50: [u8; 8] = [0, 0, 0, 0, 1, 4, 0x04, 0xe2];
+
+/// The column's scale was taken for the schema's, which made 0.1250 of 12.50.
+#[test]
+fn a_decimal_of_avro_has_the_scale_of_its_schema() {
+    let (mut catalog, _) = catalog(&[("r-value", FARE)]);
+    run(&mut catalog, "CREATE STREAM r (fare DECIMAL(10, 4)) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
+    let Outcome::Answer(answer) = run(&mut catalog, "SELECT fare FROM r WHERE fare = 12.5") else { panic!("a query") };
+    let mut driver = TestDriver::new(&answer.topology().expect("a topology"));
+    driver.pipe_record("r", TestRecord { value: Some(FARE_12_50.to_vec()), ..TestRecord::default() }).expect("read");
+    assert_eq!(driver.read_records(crate::Answer::TOPIC).len(), 1);
+    let Outcome::Insert(written) = run(&mut catalog, "INSERT INTO r VALUES (12.5)") else { panic!("a record") };
+    assert_eq!(written.value.as_deref(), Some(&FARE_12_50[..]));
+}
+
+#[test]
+fn decimals_and_times_of_protobuf_are_the_messages_of_kafka_connect() {
+    let (mut catalog, registry) = catalog(&[]);
+    let columns = "d DECIMAL(4, 2), day DATE, t TIME, ts TIMESTAMP";
+    run(&mut catalog, &format!("CREATE STREAM p ({columns}) WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')"));
+    registry.register_absent(catalog.source("P").expect("declared")).expect("a schema");
+    let insert = "INSERT INTO p VALUES (12.5, '1970-02-03', '04:05:06', '1970-01-01T00:00:07')";
+    let Outcome::Insert(Inserted { value, .. }) = run(&mut catalog, insert) else { panic!("a record") };
+    let wanted: [&[u8]; 5] = [
+        &[0, 0, 0, 0, 1, 0],
+        &[0x0a, 8, 0x0a, 2, 0x04, 0xe2, 0x10, 4, 0x18, 2],
+        &[0x12, 7, 0x08, 0xb2, 0x0f, 0x10, 2, 0x18, 3],
+        &[0x1a, 6, 0x08, 4, 0x10, 5, 0x18, 6],
+        &[0x22, 2, 0x08, 7],
+    ];
+    assert_eq!(value, Some(wanted.concat()));
+    run(&mut catalog, "CREATE STREAM again WITH (KAFKA_TOPIC = 'p', VALUE_FORMAT = 'PROTOBUF')");
+    assert_eq!(catalog.source("AGAIN").expect("declared").schema(), catalog.source("P").expect("declared").schema());
+    // The fields of a key are columns also where nothing is declared, since a kept declaration can say nothing else.
+    catalog.guess("GUESSED", "p", &[(value.as_deref(), value.as_deref())]).expect("the registry answers");
+    assert!(catalog.source("GUESSED").expect("guessed").schema().starts_with("`D` DECIMAL(4, 2) KEY, `DAY` DATE KEY"));
+}
+
+#[test]
+fn a_topic_that_is_not_declared_has_the_columns_of_its_schemas() {
+    let (mut catalog, _) = catalog(&[("r-value", FARE), ("r-key", "\"int\"")]);
+    catalog.guess("R", "r", &[(Some(&[0, 0, 0, 0, 2, 14]), Some(&FARE_12_50))]).expect("the registry answers");
+    assert_eq!(catalog.source("R").expect("guessed").schema(), "`KEY` INTEGER KEY, `FARE` DECIMAL(8, 2)");
+    // A stream that is made from it is Avro, too.
+    run(&mut catalog, "CREATE STREAM dear AS SELECT * FROM r WHERE fare > 100");
+    let written = catalog.source("DEAR").expect("made").written_schemas().last().expect("a schema");
+    assert_eq!((written.subject.as_str(), written.kind), ("DEAR-value", SchemaType::Avro));
+}
+
+/// The node reads its declarations again at each start.
+#[test]
+fn a_schema_that_is_registered_later_adds_no_columns_to_a_declaration() {
+    let (mut before, _) = catalog(&[]);
+    run(&mut before, "CREATE STREAM r (n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'AVRO')");
+    let (mut later, _) = catalog(&[("r-key", "\"int\"")]);
+    later.restore(&before.source("R").expect("declared").declaration()).expect("the same stream");
+    assert_eq!(later.source("R").expect("restored").schema(), "`N` INTEGER");
+}
+
+/// Others may write an equal key by another schema.
+#[test]
+fn keys_that_name_schemas_are_compared_by_what_they_hold() {
+    let (mut catalog, registry) = catalog(&[("t-key", "\"int\""), ("other-key", r#"["null", "int"]"#)]);
+    let with = "KAFKA_TOPIC = 't', KEY_FORMAT = 'AVRO', VALUE_FORMAT = 'JSON'";
+    run(&mut catalog, &format!("CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH ({with})"));
+    let keys = [vec![0, 0, 0, 0, 1, 14], vec![0, 0, 0, 0, 2, 2, 14]];
+    let table = catalog.source("T").expect("declared");
+    assert_eq!(table.plain_key(&keys[0]), table.plain_key(&keys[1]));
+    assert_eq!(table.plain_key(b"7"), None);
+    let statement = "CREATE TABLE sums AS SELECT id, SUM(n) AS n FROM t GROUP BY id";
+    let Outcome::Persistent(query) = run(&mut catalog, statement) else { panic!("a query") };
+    registry.register_absent(&query.into).expect("a schema");
+    let mut driver = TestDriver::new(&query.topology("app").expect("a topology"));
+    for key in keys {
+        let record = TestRecord { key: Some(key), value: Some(br#"{"N":2}"#.to_vec()), ..TestRecord::default() };
+        driver.pipe_record("t", record).expect("read");
+    }
+    let last = driver.read_records("SUMS").pop().expect("a result");
+    // Both keys are the same, so the second row has replaced the first.
+    assert_eq!((last.key, last.value), (Some(vec![0, 0, 0, 0, 3, 14]), Some(br#"{"N":2}"#.to_vec())));
+}
+
+/// The table stayed in the partitions of its Avro keys, so on a topic with several the events did not find their rows.
+#[test]
+fn a_table_whose_keys_name_schemas_is_repartitioned_for_a_join() {
+    let (mut catalog, _) = catalog(&[]);
+    run(&mut catalog, "CREATE TABLE t (id INT PRIMARY KEY, n INT) WITH (KAFKA_TOPIC = 't', FORMAT = 'AVRO')");
+    run(&mut catalog, "CREATE STREAM s (id INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')");
+    let statement = "CREATE STREAM o AS SELECT s.id, n FROM s JOIN t ON s.id = t.id";
+    let Outcome::Persistent(query) = run(&mut catalog, statement) else { panic!("a query") };
+    let topology = query.topology("app").expect("a topology");
+    let join = topology.subtopologies().into_iter().find(|part| !part.stores.is_empty()).expect("the table's store");
+    assert!(join.sources.iter().all(|topic| topology.is_internal(*topic)), "{topology}");
+}
+
+struct Unreachable;
+
+impl crate::Schemas for Unreachable {
+    fn by_id(&self, _: i32) -> Result<Option<Arc<schemas::Schema>>, String> {
+        Err("no answer".to_owned())
+    }
+
+    fn latest_id(&self, _: &str) -> Result<Option<i32>, String> {
+        Err("no answer".to_owned())
+    }
+
+    fn id_of(&self, _: &WrittenSchema) -> Result<Option<i32>, String> {
+        Err("no answer".to_owned())
+    }
+}
+
+/// The records were left out as if they were bad, and the query committed their offsets.
+#[test]
+fn a_registry_that_does_not_answer_stops_the_query() {
+    let mut catalog = Catalog::new(|| 0).with_schemas(Arc::new(Unreachable));
+    run(&mut catalog, "CREATE STREAM r (fare DOUBLE) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
+    let Outcome::Persistent(query) = run(&mut catalog, "CREATE STREAM o AS SELECT * FROM r") else { panic!("a query") };
+    let mut driver = TestDriver::new(&query.topology("app").expect("a topology"));
+    let piped = driver.pipe_record("r", TestRecord { value: Some(FARE_12_50.to_vec()), ..TestRecord::default() });
+    assert!(piped.is_err_and(|fault| fault.to_string().contains("no answer")));
+}
+
+#[test]
+fn a_schema_that_expands_without_end_is_refused() {
+    let level = |inner: String, level: u32| {
+        let fields = format!(r#"{{"name": "a", "type": {inner}}}, {{"name": "b", "type": "R{}"}}"#, level - 1);
+        format!(r#"{{"type": "record", "name": "R{level}", "fields": [{fields}]}}"#)
+    };
+    let schema = (1..20).fold(r#"{"type": "record", "name": "R0", "fields": []}"#.to_owned(), level);
+    let (mut catalog, _) = catalog(&[("r-value", &schema)]);
+    let refused = catalog.execute("CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO')");
+    assert!(refused.expect_err("too large").message.contains("more than 100000 parts"));
+}

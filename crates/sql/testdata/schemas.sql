@@ -1,0 +1,86 @@
+-- Avro, JSON Schema and Protobuf. Written as queries.sql.
+
+# Avro declares the columns
+= rides-key AVRO "long"
+= rides-value AVRO {"type": "record", "name": "a.Ride", "fields": [{"name": "city", "type": ["null", "string"]}, {"name": "at", "type": {"type": "record", "name": "Point", "fields": [{"name": "lat", "type": "float"}]}}, {"name": "to", "type": "Point"}, {"name": "fare", "type": {"type": "bytes", "logicalType": "decimal", "precision": 8, "scale": 2}}, {"name": "begun", "type": {"type": "long", "logicalType": "timestamp-millis"}}, {"name": "tags", "type": {"type": "array", "items": "string"}}, {"name": "next", "type": ["null", "Ride"]}]}
+CREATE TABLE rides WITH (KAFKA_TOPIC = 'rides', FORMAT = 'AVRO');
+: RIDES `ROWKEY` BIGINT KEY, `CITY` STRING, `AT` STRUCT<`LAT` DOUBLE>, `TO` STRUCT<`LAT` DOUBLE>, `FARE` DECIMAL(8, 2), `BEGUN` TIMESTAMP, `TAGS` ARRAY<STRING>, `NEXT` STRING
+CREATE TABLE fares AS SELECT rowkey, fare, at->lat FROM rides;
+< rides 7 {"at": {"lat": 1.5}, "to": {"lat": 2}, "fare": -12.50, "begun": 1, "tags": []}
+> FARES 7 {"FARE":-12.50,"LAT":1.5}
+
+# JSON Schema declares the columns, and a declared key is not repeated
+= rides-value JSON {"type": "object", "definitions": {"n": {"type": ["null", "integer"]}}, "properties": {"km": {"type": "integer", "connect.index": 1, "connect.type": "int32"}, "city": {"connect.index": 0, "oneOf": [{"type": "null"}, {"type": "string"}]}, "rates": {"connect.index": 2, "type": "object", "additionalProperties": {"type": "number"}}, "n": {"connect.index": 3, "$ref": "#/definitions/n"}}}
+CREATE STREAM rides (city STRING KEY) WITH (KAFKA_TOPIC = 'rides', VALUE_FORMAT = 'JSON_SR');
+: RIDES `CITY` STRING KEY, `KM` INTEGER, `RATES` MAP<STRING, DOUBLE>, `N` BIGINT
+SELECT city, km, n FROM rides;
+< rides "Ulm" {"km": 3}
+? "Ulm" 3 null
+
+# Protobuf declares the columns, by the message that is named
+= rides-key PROTOBUF syntax = "proto3"; message Key { int32 id = 1; }
+= rides-value PROTOBUF syntax = "proto3"; package a; import "google/protobuf/timestamp.proto"; import "google/protobuf/wrappers.proto"; message Other { bool b = 1; } message Ride { enum Kind { CAR = 0; BUS = 1; } Kind kind = 1; uint32 km = 2; google.protobuf.Timestamp begun = 3; google.protobuf.StringValue note = 4; map<int32, double> rates = 5; }
+CREATE STREAM rides (id INT) WITH (KAFKA_TOPIC = 'rides', FORMAT = 'PROTOBUF');
+! that name is taken
+CREATE STREAM rides WITH (KAFKA_TOPIC = 'rides', FORMAT = 'PROTOBUF', VALUE_SCHEMA_FULL_NAME = 'a.Ride');
+: RIDES `ID` INTEGER KEY, `KIND` STRING, `KM` BIGINT, `BEGUN` TIMESTAMP, `NOTE` STRING, `RATES` MAP<INTEGER, DOUBLE>
+SELECT * FROM rides;
+< rides {"id":1} {"kind": "BUS", "begun": 1500, "rates": {"2": 0.5}}
+? 1 "BUS" 0 1500 null {"2":0.5}
+
+# every type passes through every format
+CREATE STREAM j (k INT KEY, d DECIMAL(30, 20), day DATE, t TIME, ts TIMESTAMP, b BYTES, l BIGINT, none INT,
+    s STRUCT<ds ARRAY<DECIMAL(2, 1)>, m MAP<STRING, DATE>>) WITH (KAFKA_TOPIC = 'j', VALUE_FORMAT = 'JSON');
+CREATE STREAM a WITH (FORMAT = 'AVRO', VALUE_SCHEMA_FULL_NAME = 'com.example.All') AS SELECT * FROM j;
+CREATE STREAM p WITH (FORMAT = 'PROTOBUF') AS SELECT * FROM a;
+CREATE STREAM w WITH (VALUE_PROTOBUF_NULLABLE_REPRESENTATION = 'WRAPPER') AS SELECT * FROM p;
+CREATE STREAM n WITH (FORMAT = 'PROTOBUF_NOSR') AS SELECT * FROM w;
+CREATE STREAM s WITH (FORMAT = 'JSON_SR') AS SELECT * FROM n;
+CREATE STREAM back WITH (FORMAT = 'JSON') AS SELECT * FROM s;
+< j 1 {"d": -1.23456789012345678901, "day": -10, "t": 3723004, "ts": -1, "b": "AP8=", "l": 9007199254740993, "s": {"ds": [0.0], "m": {"x": 0}}}
+> BACK 1 {"D":-1.23456789012345678901,"DAY":-10,"T":3723004,"TS":-1,"B":"AP8=","L":9007199254740993,"NONE":null,"S":{"DS":[0.0],"M":{"x":0}}}
+
+# a schema that is named by its id keeps its spelling, and supplies defaults
+= other-value AVRO {"type": "record", "name": "R", "fields": [{"name": "fare", "type": "long"}, {"name": "unit", "type": "string", "default": "EUR"}, {"name": "note", "type": ["null", "string"]}]}
+CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO', VALUE_SCHEMA_ID = 1);
+: R `fare` BIGINT, `unit` STRING, `note` STRING
+CREATE STREAM s (fare INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE STREAM o WITH (VALUE_FORMAT = 'AVRO', VALUE_SCHEMA_ID = 1) AS SELECT * FROM s;
+< s null {"fare": 3}
+> O null {"fare":3,"unit":"EUR","note":null}
+
+# a map of Avro as Kafka Connect writes it, and a number in a STRING column
+= m-value AVRO {"type": "record", "name": "R", "fields": [{"name": "n", "type": "int"}, {"name": "m", "type": {"type": "array", "items": {"type": "record", "name": "E", "fields": [{"name": "key", "type": ["null", "string"]}, {"name": "value", "type": ["null", "int"]}]}}}]}
+CREATE STREAM m (n STRING, m MAP<STRING, INT>) WITH (KAFKA_TOPIC = 'm', VALUE_FORMAT = 'AVRO');
+SELECT n, m FROM m;
+< m null {"n": 7, "m": {"a": 1, "b": null}}
+? "7" {"a":1,"b":null}
+
+# a value without fields
+= n-value AVRO "int"
+CREATE STREAM n WITH (KAFKA_TOPIC = 'n', VALUE_FORMAT = 'AVRO');
+! write WRAP_SINGLE_VALUE = false
+CREATE STREAM n WITH (KAFKA_TOPIC = 'n', VALUE_FORMAT = 'AVRO', WRAP_SINGLE_VALUE = false);
+: N `ROWVAL` INTEGER
+
+# what does not go with a schema
+= r-value AVRO {"type": "record", "name": "R", "fields": [{"name": "fare", "type": "int"}]}
+CREATE STREAM t WITH (KAFKA_TOPIC = 'trips', VALUE_FORMAT = 'AVRO');
+! write the columns
+CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'PROTOBUF');
+! write VALUE_FORMAT = 'AVRO'
+CREATE STREAM r WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO', VALUE_SCHEMA_ID = 9);
+! no schema with the id 9
+CREATE STREAM r (fare INT) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO', VALUE_SCHEMA_ID = 1);
+! leave out VALUE_SCHEMA_ID, or the columns
+CREATE STREAM r (fare INT) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'JSON', VALUE_SCHEMA_FULL_NAME = 'R');
+! means nothing in JSON
+CREATE STREAM r (fare INT, tip INT) WITH (KAFKA_TOPIC = 'r', VALUE_FORMAT = 'AVRO');
+INSERT INTO r VALUES (1, 2);
+! there is no field TIP
+CREATE STREAM o WITH (VALUE_SCHEMA_ID = 1) AS SELECT CAST(fare AS STRING) AS fare FROM r;
+! select the fields of the schema
+CREATE STREAM o WITH (VALUE_SCHEMA_ID = 1) AS SELECT tip FROM r;
+! select the fields of the schema
+CREATE STREAM o WITH (VALUE_FORMAT = 'PROTOBUF') AS SELECT ARRAY[ARRAY[fare]] AS fares FROM r;
+! has no place for a name or type
