@@ -130,7 +130,7 @@ impl<'a> Feed<'a> {
                     Some(needed) => range_of(client, name, partition, needed).await?,
                     None => client.offset_range(name, partition, isolation).await?,
                 };
-                let start = if starts_late { end } else { start };
+                let start = if starts_late && !answer.only_looks_up(name) { end } else { start };
                 if start < end || answer.follows {
                     consumer.assign(name, partition, Start::Offset(start)).await?;
                     numbers.insert((Arc::from(name.as_str()), partition), places.len());

@@ -20,6 +20,9 @@ use topology::{
     Windowed,
 };
 
+mod subqueries;
+mod unions;
+
 /// A key's bytes.
 pub(crate) type Key = Vec<u8>;
 
@@ -128,15 +131,6 @@ fn with_rows(events: &Events, makers: Vec<Expr>, width: usize) -> Events {
     })
 }
 
-/// Events as rows that never change, beside those of other queries.
-fn of_their_own(number: [u8; 2], events: &Events) -> Events {
-    let count = AtomicU64::new(0);
-    events.map(move |_, row| {
-        let place = count.fetch_add(1, Ordering::Relaxed).to_be_bytes();
-        (Some([&number[..], &place[..]].concat()), row.clone())
-    })
-}
-
 /// The bytes of a key that is made of expressions; `None` where a part is `NULL`.
 fn key_of(key: &Layout, by: &[Expr], row: &[Value]) -> Option<Key> {
     let parts: Vec<Value> = by.iter().map(|one| one.value(row)).collect();
@@ -196,22 +190,10 @@ impl Builder<'_> {
             Node::Source(source, used) => self.source(source, used),
             Node::Join(join) => self.join(join),
             Node::Latest(windows) => self.latest(windows),
-            Node::Queries(plans) => {
-                let mut flows: Vec<Flow> = plans.iter().map(|plan| self.query(plan)).collect();
-                if flows.len() == 1 {
-                    return flows.remove(0);
-                }
-                let is_table = flows.iter().any(|flow| matches!(flow, Flow::Rows(_)));
-                let flows = (0_u16..).map(u16::to_be_bytes).zip(flows).map(|(number, flow)| match (flow, is_table) {
-                    (Flow::Events(events), false) => events,
-                    (Flow::Events(events), true) => of_their_own(number, &events),
-                    (Flow::Rows(rows), _) => rows.to_stream().map(move |key, row: &Option<Row>| {
-                        (key.map(|key: &Key| [&number[..], &key[..]].concat()), row.clone())
-                    }),
-                });
-                let all = flows.reduce(|all, events| all.merge(&events)).expect("there is a query");
-                if is_table { Flow::Rows(all.to_table(self.store("rows"))) } else { Flow::Events(all) }
-            }
+            Node::Queries(plans) => self.union(plans),
+            Node::KeyedUnion(plans) => self.keyed_union(plans),
+            Node::Distinct(all) => self.distinct(all),
+            Node::Subquery(subquery) => self.subquery(subquery),
         }
     }
 
@@ -338,8 +320,12 @@ impl Builder<'_> {
 
     fn group(&mut self, flow: Flow, plan: &Plan, group: &Group) -> Results {
         let (key, by) = (group.key.clone(), group.by.clone());
-        let has_no_key = by.is_empty();
-        let key_of = move |row: &Row| if has_no_key { Some(Key::new()) } else { key_of(&key, &by, &row.0) };
+        let keeps_nulls = group.keeps_nulls;
+        let key_of = move |row: &Row| match () {
+            () if by.is_empty() => Some(Key::new()),
+            () if keeps_nulls => key.encode(&by.iter().map(|one| one.value(&row.0)).collect::<Vec<_>>()),
+            () => key_of(&key, &by, &row.0),
+        };
         let calls = Arc::new(group.calls.clone());
         let (first, adds, undoes) = (calls.clone(), calls.clone(), calls.clone());
         let start = move || Row(first.iter().map(|call| call.start()).collect());

@@ -140,8 +140,8 @@ impl<'a> Compiler<'a> {
             Written::Field(a, name) => self.field(at, a, name)?,
             Written::Known(values, of) => return known(at, values, of),
             Written::Query(_) => {
-                let hint = "write JOIN (SELECT ..) q ON .. instead";
-                return refuse(at, format!("the rows of this query would change while the other one runs; {hint}"));
+                let fix = "move it to WHERE, or select it as a column in FROM (SELECT ..)";
+                return refuse(at, format!("a query that keeps running cannot have a subquery here; {fix}"));
             }
             _ => return self.collection(written),
         };
@@ -470,7 +470,7 @@ fn literal(written: &Expression) -> Option<Expr> {
 }
 
 /// The value in another type; nothing changes where it has it.
-fn cast_to(value: Expr, to: &Type) -> Expr {
+pub(crate) fn cast_to(value: Expr, to: &Type) -> Expr {
     if value.of == *to { value } else { Expr { kind: Kind::Cast(Box::new(value)), of: to.clone() } }
 }
 

@@ -4,6 +4,7 @@
 
 use crate::cast::{cast, is_implicit};
 use crate::expr::{Comparison, Expr, Kind};
+use crate::plan::Plan;
 use crate::query::Answer;
 use crate::reader::without_window;
 use crate::relation::Node;
@@ -77,6 +78,17 @@ impl Answer {
         }
         needed.keys = keys(source, &tests);
         vec![needed]
+    }
+}
+
+impl Plan {
+    /// The key of the only row that it can give, if it reads one table and its conditions name a whole key.
+    pub(crate) fn only_key(&self) -> Option<Vec<u8>> {
+        let Node::Source(source, _) = &self.relation.node else { return None };
+        let mut tests = Vec::new();
+        conditions(self.filter.as_ref()?, &mut tests);
+        let is_by_key = source.is_table && source.window.is_none() && self.group.is_none();
+        keys(source, &tests).filter(|keys| is_by_key && keys.len() == 1)?.pop()
     }
 }
 

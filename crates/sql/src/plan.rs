@@ -1,7 +1,7 @@
 //! A query as the steps that it runs in.
 
 use crate::aggregates::Call;
-use crate::ast::{Emit, Expression, Item, Kind as Written, Select, Shape, Window};
+use crate::ast::{Emit, Expression, From, Item, Kind as Written, Select, Shape, Window};
 use crate::compile::{Calls, Column, Compiler, OwnTypes, Part};
 use crate::error::{Refused, Result, refuse};
 use crate::expr::{Clock, Expr, Kind};
@@ -45,6 +45,8 @@ pub(crate) struct Group {
     pub(crate) by: Vec<Expr>,
     /// If records have this key already.
     pub(crate) is_keyed: bool,
+    /// `DISTINCT` keeps rows with `NULL` in a column, where `GROUP BY` drops them.
+    pub(crate) keeps_nulls: bool,
     pub(crate) key: Layout,
     pub(crate) calls: Vec<Call>,
     pub(crate) window: Option<Window>,
@@ -102,19 +104,34 @@ impl Plan {
 
 /// `SELECT ..` as a plan. `keeps` is true where the results are written to a topic, which has its own rules for names.
 pub(crate) fn plan(sources: &dyn Sources, select: &Select, keeps: bool) -> Result<Plan> {
-    let relation = Relation::read(sources, &select.from, &select.joins, keeps)?;
+    if !select.distinct || !keeps && select.emit.is_none() {
+        return plan_over(Relation::read(sources, &select.from, &select.joins, keeps)?, sources, select, keeps);
+    }
+    // In a query that keeps running, the last clauses apply to the rows that DISTINCT lets through.
+    let mut inner = Select { distinct: false, ..select.clone() };
+    let outer = Select {
+        partition_by: std::mem::take(&mut inner.partition_by),
+        order_by: std::mem::take(&mut inner.order_by),
+        emit: inner.emit.take(),
+        limit: inner.limit.take(),
+        ..Select::new(select.at, vec![(select.at, Item::All)], From::source(select.from.name.clone()))
+    };
+    plan_over(Relation::distinct(sources, inner)?, sources, &outer, keeps)
+}
+
+/// `relation` is what the `FROM` of the query reads.
+fn plan_over(relation: Relation, sources: &dyn Sources, select: &Select, keeps: bool) -> Result<Plan> {
     let (types, clock) = (sources.types(), sources.clock());
-    let mut compiler = Compiler::new(&relation.columns, types, clock);
-    let filter = select.filter.as_ref().map(|filter| compiler.condition(filter)).transpose()?;
-    let partition = partition(&mut compiler, &relation, select)?;
-    let has_calls = select.having.is_some()
-        || select.items.iter().any(|(_, item)| match item {
-            Item::Value(value, _) | Item::Fields(value) => has_aggregate(value),
-            _ => false,
-        });
-    let items =
+    let is_grouped = is_grouped(select);
+    let mut items =
         Items { relation: &relation, partition: &select.partition_by, types, clock, keeps }.expand(&select.items)?;
-    if has_calls || select.distinct || !select.group_by.is_empty() {
+    let mut filter = select.filter.clone();
+    let of_rows = items.0.iter_mut().map(|(_, _, item)| item).filter(|_| !is_grouped);
+    let relation = relation.with_subqueries(sources, filter.iter_mut().chain(of_rows))?;
+    let mut compiler = Compiler::new(&relation.columns, types, clock);
+    let filter = filter.as_ref().map(|filter| compiler.condition(filter)).transpose()?;
+    let partition = partition(&mut compiler, &relation, select)?;
+    if is_grouped {
         return grouped(sources, select, (relation, filter), items, keeps);
     }
     if let Some(window) = &select.window {
@@ -159,6 +176,14 @@ pub(crate) fn plan(sources: &dyn Sources, select: &Select, keeps: bool) -> Resul
         evaluated: Vec::new(),
         left_out: Arc::default(),
     })
+}
+
+fn is_grouped(select: &Select) -> bool {
+    let has_calls = select.items.iter().any(|(_, item)| match item {
+        Item::Value(value, _) | Item::Fields(value) => has_aggregate(value),
+        Item::All | Item::AllOf(_) => false,
+    });
+    has_calls || select.having.is_some() || select.distinct || !select.group_by.is_empty()
 }
 
 /// A column of the result that `ORDER BY` names, or counts from 1.
@@ -386,6 +411,9 @@ impl Plan {
                 Some((one, Some((_, other)))) => {
                     let (one, name) = (&self.columns[one].name, &other.name);
                     return refuse(other.at, format!("{name} is the key {one} again; write AS_VALUE({one}) AS {name}"));
+                }
+                None if places.is_empty() => {
+                    return refuse(at, "the key has to be selected, too: add it to the query in brackets, and here");
                 }
                 None => {
                     let name = |place: &Expr| self.name_of(place);

@@ -263,6 +263,13 @@ impl Answer {
         topics
     }
 
+    /// Whether a topic is only looked up, as the table of a join or by a subquery. It has to be read from its beginning
+    /// even by a query that begins with what is new.
+    #[must_use]
+    pub fn only_looks_up(&self, topic: &str) -> bool {
+        !self.plan.relation.is_driven_by(topic)
+    }
+
     /// The queries that stand for values in it. They are to be answered first, and then it goes on as
     /// [`Answer::knowing`] what they gave.
     #[must_use]
@@ -439,6 +446,44 @@ mod tests {
         match catalog.execute(query) {
             Ok(Outcome::Persistent(query)) => query.id.clone(),
             other => panic!("{query}: {other:?}"),
+        }
+    }
+
+    fn planned(query: &str) -> Outcome {
+        let mut catalog = Catalog::new(|| 0);
+        for (kind, name, key) in [("STREAM", "s", "KEY"), ("TABLE", "t", "PRIMARY KEY")] {
+            let with = format!("KAFKA_TOPIC = '{name}', VALUE_FORMAT = 'JSON'");
+            catalog.execute(&format!("CREATE {kind} {name} (k INT {key}, n INT) WITH ({with})")).expect("a source");
+        }
+        catalog.execute(query).unwrap_or_else(|why| panic!("{}", why.in_text(query)))
+    }
+
+    /// A node refuses to go on with a query whose layout has changed, so a change here strands the queries of users.
+    #[test]
+    fn subqueries_and_unions_keep_their_layouts() {
+        let layout = |query: &str| {
+            let Outcome::Persistent(planned) = planned(query) else { panic!("{query} writes a topic") };
+            format!("{query}\n{}\n", planned.layout().expect("a topology"))
+        };
+        let layouts = [
+            "CREATE STREAM o AS SELECT * FROM s WHERE n IN (SELECT n FROM t)",
+            "CREATE TABLE o AS SELECT * FROM t WHERE n > (SELECT MAX(n) FROM s)",
+            "CREATE STREAM o AS SELECT DISTINCT n FROM s",
+            "CREATE TABLE o AS SELECT n FROM t UNION ALL SELECT k FROM t",
+        ];
+        let found = layouts.map(layout).concat();
+        let is_same = found.trim_end().lines().map(str::trim_end).eq(include_str!("../testdata/layouts.txt").lines());
+        assert!(is_same, "the layouts are now:\n{found}");
+    }
+
+    /// With `auto.offset.reset = 'latest'` the table was read from its end too, and the join found no rows.
+    #[test]
+    fn tables_of_joins_and_subqueries_are_only_looked_up() {
+        for rest in ["JOIN t ON s.k = t.k", "WHERE n IN (SELECT n FROM t)"] {
+            let Outcome::Answer(answer) = planned(&format!("SELECT s.n FROM s {rest} EMIT CHANGES")) else {
+                panic!("{rest} is answered")
+            };
+            assert_eq!((answer.only_looks_up("s"), answer.only_looks_up("t")), (false, true), "{rest}");
         }
     }
 

@@ -9,9 +9,11 @@ use crate::plan::Plan;
 use crate::source::{PSEUDO, Source, Windowing};
 use conditions::{Conditions, all_of};
 use std::sync::Arc;
+pub(crate) use subqueries::{Probe, Subquery};
 
 mod conditions;
 mod queries;
+mod subqueries;
 
 /// Rows with named columns, as streams or as a table.
 #[derive(Debug)]
@@ -37,6 +39,12 @@ pub(crate) enum Node {
     Queries(Vec<Plan>),
     /// The newest window of each key, of a table with windows.
     Latest(Box<Relation>),
+    /// The rows of all these tables, with a last column that is their key.
+    KeyedUnion(Vec<Plan>),
+    /// Each row once. Rows of a table get a last column that is their key.
+    Distinct(Box<Relation>),
+    /// Rows with a last column that holds what they find in a subquery.
+    Subquery(Box<Subquery>),
 }
 
 /// How rows find each other.
@@ -282,7 +290,9 @@ impl Relation {
     pub(crate) fn use_columns(&mut self, wanted: &[bool]) {
         match &mut self.node {
             Node::Source(_, used) => used.iter_mut().zip(wanted).for_each(|(used, wanted)| *used |= wanted),
-            Node::Queries(_) => {}
+            // Queries in brackets have told their sources already.
+            Node::Queries(_) | Node::KeyedUnion(_) | Node::Distinct(_) => {}
+            Node::Subquery(subquery) => subquery.use_columns(wanted),
             Node::Latest(windows) => {
                 // By these the newest window is found.
                 let is_needed = |column: &Column| PSEUDO.contains(&column.name.as_str());
@@ -304,16 +314,32 @@ impl Relation {
         }
     }
 
+    /// The relations that it is made of.
+    pub(crate) fn parts(&self) -> Vec<&Relation> {
+        match &self.node {
+            Node::Source(..) => Vec::new(),
+            Node::Queries(plans) | Node::KeyedUnion(plans) => plans.iter().map(|plan| &plan.relation).collect(),
+            Node::Latest(all) | Node::Distinct(all) => vec![all],
+            Node::Join(join) => vec![&join.left, &join.right],
+            Node::Subquery(subquery) => vec![&subquery.outer, &subquery.inner],
+        }
+    }
+
     /// Visits what is read, each with the columns that are used.
     pub(crate) fn visit(&self, see: &mut dyn FnMut(&Arc<Source>, &[bool])) {
+        if let Node::Source(source, used) = &self.node {
+            see(source, used);
+        }
+        self.parts().into_iter().for_each(|part| part.visit(see));
+    }
+
+    /// Whether the records of a topic give results of their own, and are not only looked up.
+    pub(crate) fn is_driven_by(&self, topic: &str) -> bool {
         match &self.node {
-            Node::Source(source, used) => see(source, used),
-            Node::Queries(plans) => plans.iter().for_each(|plan| plan.relation.visit(see)),
-            Node::Latest(windows) => windows.visit(see),
-            Node::Join(join) => {
-                join.left.visit(see);
-                join.right.visit(see);
-            }
+            Node::Source(source, _) => source.topic == topic,
+            Node::Join(join) if matches!(join.how, How::Lookup) => join.left.is_driven_by(topic),
+            Node::Subquery(subquery) => subquery.outer.is_driven_by(topic),
+            _ => self.parts().into_iter().any(|part| part.is_driven_by(topic)),
         }
     }
 
@@ -336,7 +362,13 @@ impl Relation {
                 let columns: Vec<String> = used.map(|(column, _)| format!("{} {}", column.name, column.of)).collect();
                 text.push_str(&format!("{}: {}\n", source.topic, columns.join(", ")));
             }
-            Node::Queries(plans) => plans.iter().for_each(|plan| plan.describe_state(text)),
+            Node::Queries(plans) | Node::KeyedUnion(plans) => plans.iter().for_each(|plan| plan.describe_state(text)),
+            Node::Subquery(subquery) => subquery.describe_state(text),
+            Node::Distinct(all) => {
+                all.describe_state(text);
+                let types: Vec<String> = all.columns.iter().map(|column| column.of.to_string()).collect();
+                text.push_str(&format!("distinct: {}\n", types.join(", ")));
+            }
             Node::Latest(windows) => windows.describe_state(text),
             Node::Join(join) => {
                 join.left.describe_state(text);

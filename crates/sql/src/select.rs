@@ -168,7 +168,8 @@ impl Parser {
         let last = queries.last_mut().expect("there are some");
         // The last clauses are about all of them.
         let (order_by, emit, limit) = (std::mem::take(&mut last.order_by), last.emit.take(), last.limit.take());
-        Ok(Select { order_by, emit, limit, ..union(at, queries, is_distinct) })
+        let partition_by = std::mem::take(&mut last.partition_by);
+        Ok(Select { partition_by, order_by, emit, limit, ..union(at, queries, is_distinct) })
     }
 
     /// `name AS (SELECT ..)`.

@@ -209,9 +209,5 @@ SELECT s.v FROM s LEFT JOIN s b WITHIN 1 HOUR ON s.k = b.k AND s.v > b.v;
 ! after WHERE
 SELECT v FROM s WHERE v IN (SELECT k, v FROM s);
 ! has 2 columns
-SELECT v FROM s WHERE v IN (SELECT k FROM s) EMIT CHANGES;
-! write JOIN (SELECT ..) q ON
 SELECT v FROM s ORDER BY 3;
 ! there are 1
-CREATE TABLE both AS SELECT id, v FROM t UNION ALL SELECT id, v FROM t;
-! UNION ALL writes streams

@@ -74,8 +74,41 @@ impl Expression {
         visit_parts!(&self.kind, look);
     }
 
-    fn each_part_mut(&mut self, look: &mut dyn FnMut(&mut Expression)) {
+    fn each_part_mut<'a>(&'a mut self, look: &mut dyn FnMut(&'a mut Expression)) {
         visit_parts!(&mut self.kind, look);
+    }
+
+    /// The query of `value IN (SELECT ..)` with the value, or that of `(SELECT ..)` alone.
+    pub(crate) fn as_subquery(&self) -> Option<(Option<&Expression>, &Select)> {
+        match &self.kind {
+            Kind::Query(select) => Some((None, select)),
+            Kind::In { value, list } => match &list[..] {
+                [Expression { kind: Kind::Query(select), .. }] => Some((Some(value), select)),
+                _ => None,
+            },
+            _ => None,
+        }
+    }
+
+    /// The first part that is a subquery. One in the value before `IN` comes before that `IN`.
+    pub(crate) fn first_subquery(&mut self) -> Option<&mut Expression> {
+        let is_first = self.as_subquery().is_some_and(|(value, _)| !value.is_some_and(Expression::has_subquery));
+        if is_first {
+            return Some(self);
+        }
+        let mut found = None;
+        self.each_part_mut(&mut |part| {
+            if found.is_none() {
+                found = part.first_subquery();
+            }
+        });
+        found
+    }
+
+    fn has_subquery(&self) -> bool {
+        let mut has = matches!(self.kind, Kind::Query(_));
+        self.each_part(&mut |part| has |= part.has_subquery());
+        has
     }
 
     fn each_query(&mut self, see: &mut dyn FnMut(&mut Expression)) {

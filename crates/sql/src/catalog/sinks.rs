@@ -2,6 +2,8 @@
 
 use super::{Catalog, Outcome};
 use crate::ast::{Create, Name, Role, Select};
+use crate::cast::is_implicit;
+use crate::compile::cast_to;
 use crate::error::{Result, refuse};
 use crate::expr::Expr;
 use crate::formats::{Format, Side};
@@ -17,7 +19,12 @@ impl Catalog {
         if select.limit.is_some() || !select.order_by.is_empty() {
             return refuse(select.at, "a topic is written without an end; ORDER BY and LIMIT are for answers");
         }
-        self.plan(select, true)
+        let plan = self.plan(select, true)?;
+        if plan.relation.unites_events_and_rows() {
+            let fix = "unite only streams or only tables; GROUP BY makes a table of a stream";
+            return refuse(select.at, format!("a topic cannot hold both events and rows that change; {fix}"));
+        }
+        Ok(plan)
     }
 
     pub(super) fn create_as(&mut self, create: &Create, select: &Select, text: &str) -> Result<Outcome> {
@@ -135,6 +142,13 @@ impl Catalog {
         }
         let shown = plan.selected_keys(select.at)?;
         let values: Vec<usize> = (0..plan.columns.len()).filter(|at| !shown.contains(at)).collect();
+        // Numbers widen to the types of the stream.
+        for (at, wanted) in values.iter().zip(&into.columns[into.keys()..]) {
+            let value = &mut plan.columns[*at].value;
+            if value.of.is_number() && is_implicit(&value.of, &wanted.of) {
+                *value = cast_to(value.clone(), &wanted.of);
+            }
+        }
         let made = shown.iter().chain(&values).map(|at| (&plan.columns[*at].name, &plan.columns[*at].value.of));
         let wanted = into.columns.iter().map(|column| (&column.name, &column.of));
         if shown.len() != into.keys() || !made.clone().eq(wanted) {

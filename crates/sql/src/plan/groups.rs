@@ -157,10 +157,6 @@ fn grouped_by(
     keeps: bool,
 ) -> Result<Vec<Expr>> {
     let mut by: Vec<Expr> = Vec::new();
-    if select.distinct && (keeps || select.emit.is_some()) {
-        let hint = "write GROUP BY and COUNT(*) for a table, and UNION ALL for UNION";
-        return refuse(select.at, format!("DISTINCT and UNION are for answers that end; {hint}"));
-    }
     // Each row once is a group for each row.
     let all = items.0.iter().map(|(_, _, written)| written).filter(|_| select.distinct);
     for one in select.group_by.iter().chain(all) {
@@ -250,10 +246,12 @@ pub(super) fn grouped(
     if calls.is_empty() && keeps {
         return refuse(select.at, "groups want an aggregate such as COUNT(*); to change the key write PARTITION BY");
     }
-    let is_keyed = is_keyed_by(&relation, &by);
+    let keeps_nulls = select.distinct && select.group_by.is_empty();
+    let is_keyed = !keeps_nulls && is_keyed_by(&relation, &by);
     let keys = by.iter().enumerate().map(|(at, one)| vec![Expr::column(at, one.of.clone())]).collect();
-    let (key, window) = (key_of(select.at, relation.key.format, &by)?, select.window.clone());
-    let group = Group { by, is_keyed, key, calls, window, is_final, having };
+    let format = if keeps_nulls { Format::Json } else { relation.key.format };
+    let (key, window) = (key_of(select.at, format, &by)?, select.window.clone());
+    let group = Group { by, is_keyed, keeps_nulls, key, calls, window, is_final, having };
     let limit = select.limit;
     let (rows, evaluated, left_out) = (Vec::new(), Vec::new(), Default::default());
     Ok(Plan {

@@ -1,13 +1,14 @@
 //! The rows of queries in brackets, of one or of several beside each other.
 
 use super::{Node, Relation, Sources};
-use crate::ast::{From, Select};
+use crate::ast::{From, Name, Select};
 use crate::cast::is_implicit;
 use crate::compile::{Column, Part};
 use crate::error::{Result, refuse};
 use crate::expr::{Expr, Kind};
-use crate::formats::Layout;
+use crate::formats::{Format, Layout};
 use crate::plan::{Plan, Selected, plan};
+use crate::types::Type;
 
 impl Relation {
     /// `keeps` is true where the results are written to a topic.
@@ -18,12 +19,6 @@ impl Relation {
             let mut plan = plan(sources, select, false)?;
             if let Some(first) = plans.first() {
                 plan.columns = alike(select.at, &first.columns, &plan.columns)?;
-            }
-            if from.queries.len() > 1 && plan.is_table() && keeps {
-                return refuse(
-                    select.at,
-                    "in a topic, rows that change cannot stand beside others; UNION ALL writes streams",
-                );
             }
             plan.use_columns(plan.columns.iter().map(|column| column.value.clone()).collect());
             plans.push(plan);
@@ -50,7 +45,40 @@ impl Relation {
         };
         let columns = first.columns.iter().enumerate().map(column).collect();
         let (is_table, source) = (plans.iter().any(Plan::is_table), first.relation.first.clone());
-        Ok(Relation { columns, is_table, key, window, keys, first: source, node: Node::Queries(plans) })
+        let is_keyed_union = keeps && plans.len() > 1 && plans.iter().all(Plan::is_table);
+        let node = if is_keyed_union { Node::KeyedUnion(plans) } else { Node::Queries(plans) };
+        let relation = Relation { columns, is_table, key, window, keys, first: source, node };
+        Ok(if is_keyed_union { relation.with_own_key() } else { relation })
+    }
+
+    /// Each row of a query once, for as long as it runs. Events have no key then, as after `UNION ALL`.
+    pub(crate) fn distinct(sources: &dyn Sources, select: Select) -> Result<Relation> {
+        let from = From::queries(Name { text: "QUERY".to_owned(), at: select.at }, vec![select]);
+        let all = Relation::of_queries(sources, &from, false)?;
+        let columns = all.columns.iter().map(|column| Column { part: Part::Value, ..column.clone() }).collect();
+        let (is_table, first, key) = (all.is_table, all.first.clone(), Layout::of_keys(Format::None, Vec::new()));
+        let node = Node::Distinct(Box::new(all));
+        let relation = Relation { columns, is_table, key, window: None, keys: Vec::new(), first, node };
+        Ok(if is_table { relation.with_own_key() } else { relation })
+    }
+
+    /// Adds the column `ROWKEY` as the key, since a table's topic needs one and no other column is unique.
+    fn with_own_key(mut self) -> Relation {
+        let names = std::iter::once("ROWKEY".to_owned()).chain((1..).map(|number| format!("ROWKEY_{number}")));
+        let mut free = names.filter(|name| self.columns.iter().all(|column| column.name != *name));
+        let name = free.next().expect("there are more names than columns");
+        self.key = Layout::of_keys(Format::Kafka, vec![(name.clone(), Type::String)]);
+        self.keys = vec![vec![Expr::column(self.columns.len(), Type::String)]];
+        self.columns.push(Column { table: String::new(), name, of: Type::String, part: Part::Key });
+        self
+    }
+
+    /// Whether events are united with the rows of a table anywhere in it. Each event then needs a key of its own, and
+    /// none can be made that stays the same after a restart.
+    pub(crate) fn unites_events_and_rows(&self) -> bool {
+        let is_mixed = |plans: &[Plan]| plans.iter().any(|plan| plan.is_table() != self.is_table);
+        matches!(&self.node, Node::Queries(plans) if is_mixed(plans))
+            || self.parts().into_iter().any(Relation::unites_events_and_rows)
     }
 }
 
