@@ -1,4 +1,4 @@
-//! The project's targets, as ratios within one run, best round against best round.
+//! The project's targets, as ratios within one run, best round against best round unless a row says otherwise.
 //!
 //! A row that the run has no figures for is not judged, and said so.
 // tidy: table, because each row is one thing that we hold ourselves to
@@ -9,7 +9,7 @@ use super::Report;
 use crate::figures::{
     CLEANING_CPU, COMMIT, CONNECTION, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, DECISION, DECISION_OF_MANY, FDATASYNC,
     Figure, GROUP_COMMIT, LOADED, MEMORY, OFF_JAVA_READS, OFF_JAVA_WRITES, OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES, P50,
-    P99, P99_BESIDE, RATE, RECORDS, REPLICA_OF_FIVE, REPLICA_OF_ONE, REPLICA_OF_TWENTY, REQUESTS, START,
+    P99, P99_BESIDE, RATE, RECORDS, REPLICA_OF_FIVE, REPLICA_OF_ONE, REPLICA_OF_TWENTY, REQUESTS, START, Series,
 };
 use crate::lab::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 
@@ -210,10 +210,15 @@ const OF_ONE_NODE: &[Target] = &[
     target("tiers-read", "records from tiered storage: MB/s, of what the store gives", AtLeast(0.7), |run| {
         ratio(run, "tiers-read", RATE, CEILING)
     }),
-    target("tiers-read", "the same: the node's MiB", AtMost(64.0), |run| run.best("tiers-read", THALWEG, MEMORY.name)),
-    target("tiers-read", "the same: p99 of a hot consumer beside it, of its p99 without", AtMost(1.3), |run| {
-        Some(run.best("tiers-read", THALWEG, P99_BESIDE.name)? / run.best("tiers-read", THALWEG, P99.name)?)
+    target("tiers-read", "the same: the node's MiB, the median", AtMost(64.0), |run| {
+        ours(run, "tiers-read", MEMORY).map(Series::median)
     }),
+    target(
+        "tiers-read",
+        "the same: p99 of a hot consumer beside it, of its p99 without, medians",
+        AtMost(1.3),
+        |run| Some(ours(run, "tiers-read", P99_BESIDE)?.median() / ours(run, "tiers-read", P99)?.median()),
+    ),
     target(
         "tiers-replica",
         "a new replica of a tiered topic: ms until it serves, the worst",
@@ -247,6 +252,10 @@ const OF_ONE_NODE: &[Target] = &[
         },
     ),
 ];
+
+fn ours<'a>(run: &'a Report, case: &str, figure: Figure) -> Option<&'a Series> {
+    run.row(case)?.contest(THALWEG)?.figure(figure.name)
+}
 
 fn ratio(run: &Report, case: &str, figure: Figure, other: &str) -> Option<f64> {
     Some(run.best(case, THALWEG, figure.name)? / run.best(case, other, figure.name)?)

@@ -1,7 +1,7 @@
 //! The targets of three nodes. Pauses are judged by their median or their worst round, never by the best.
 
 use super::Bound::{AtLeast, AtMost};
-use super::{Target, ratio, target};
+use super::{Target, ours, ratio, target};
 use crate::figures::{
     CATCH_UP, CPU_BYTES, ERRORS, FDATASYNC, Figure, GAP_LED, GAP_OTHERS, IDLE, MAKING, P50, P99, P99_BESIDE, RATE,
     RELED, Series,
@@ -63,10 +63,6 @@ pub(super) const TARGETS: &[Target] = &[
         ours(run, CROWD, IDLE).map(Series::median)
     }),
 ];
-
-fn ours<'a>(run: &'a Report, case: &str, figure: Figure) -> Option<&'a Series> {
-    run.row(case)?.contest(THALWEG)?.figure(figure.name)
-}
 
 /// The longer one of the gaps where the struck node led and where it followed.
 fn gap(run: &Report, case: &str, pick: fn(&Series) -> f64) -> Option<f64> {

@@ -454,3 +454,22 @@ async fn windows_go_by_the_time_that_an_extractor_gives() {
     app.run_until(all).await.expect("a clean stop");
     assert_eq!(handle.metrics().dropped, 4);
 }
+
+/// Each word points at the row of its first letter, which is in another task for most of them.
+#[tokio::test]
+async fn tables_are_joined_by_a_foreign_key() {
+    let (cluster, client) = begin("streams-foreign", "sums").await;
+    let folder = Scratch::new("streams-state");
+    let define = |builder: &StreamsBuilder| {
+        let lines = builder.stream::<String, String>("lines");
+        let words = lines.group_by(|_, word| word.clone()).count("words");
+        let letters = lines.group_by(|_, word| word[..1].to_owned()).count("letters");
+        let joined = words.join_foreign_key(&letters, |word, _| word[..1].to_owned(), |one, other| one + other);
+        joined.to_stream().filter(|_, sum| sum.is_some()).to("sums");
+    };
+    write(&client, 1).await;
+    let wanted: BTreeMap<String, Vec<i64>> = WORDS.iter().map(|word| ((*word).to_owned(), vec![2])).collect();
+    let all = async { assert_eq!(counts(&client, "sums", WORDS.len()).await, wanted) };
+    let app = App::new("words", define, options(&cluster, &folder)).expect("a topology");
+    app.run_until(all).await.expect("a clean stop");
+}

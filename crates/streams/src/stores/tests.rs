@@ -109,7 +109,7 @@ fn the_last_value_stays_through_many_starts() {
     }
 }
 
-/// Kafka has such keys, and fjall panics at them.
+/// Kafka allows both kinds of keys.
 #[test]
 fn an_empty_key_is_kept_and_a_huge_one_is_refused() {
     let scratch = Scratch::new("odd-keys");
