@@ -310,6 +310,7 @@ impl Store {
 }
 
 /// Reads what a store has found into a buffer of just that size.
+#[expect(clippy::disallowed_methods, reason = "a folder is read on the threads that object_store uses for it too")]
 async fn fill(mut buffer: Vec<u8>, found: GetResult) -> Result<Vec<u8>, Fault> {
     let failed = |why: &dyn std::fmt::Display| Fault::Unavailable(format!("{}: {why}", found.meta.location));
     match found.payload {
