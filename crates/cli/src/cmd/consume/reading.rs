@@ -26,7 +26,7 @@ const COMMIT_EVERY: Duration = Duration::from_secs(5);
 
 /// The reader of the partitions.
 enum Source {
-    Alone(Consumer),
+    Alone(Box<Consumer>),
     Member(Box<GroupConsumer>),
 }
 
@@ -56,7 +56,7 @@ impl<'a> Reading<'a> {
         let out_of_range = when_deleted(command.from, command.follow || command.group.is_some());
         let options = ConsumerOptions { isolation, out_of_range, ..ConsumerOptions::default() };
         let source = match &command.group {
-            None => Source::Alone(Consumer::new(client.clone(), options)),
+            None => Source::Alone(Box::new(Consumer::new(client.clone(), options))),
             Some(group) => {
                 let Some(start) = command.from.everywhere() else {
                     let why = "the last N records are no place for a group to begin: give --from a time or an offset";
