@@ -31,8 +31,20 @@ struct Slot<V> {
     cell: Arc<OnceCell<V>>,
     bytes: usize,
     used: u64,
+    need: Need,
+}
+
+/// How much a value is needed. The least needed go first.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum Need {
     /// Its last reader is done with it.
-    is_spent: bool,
+    Spent,
+    /// Its last reader has come to its end, and may go back a little.
+    Passed,
+    /// A reader may want it soon.
+    Ahead,
+    /// A reader is in the middle of it.
+    InUse,
 }
 
 impl<K: Ord + Clone, V> Cache<K, V> {
@@ -40,20 +52,22 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         Self { bytes_max, state: Mutex::new(State { slots: BTreeMap::new(), bytes: 0, uses: 0 }) }
     }
 
-    /// The place of a value that takes `bytes`, empty when it has to be loaded. Others go for it, first the spent ones
-    /// and then those that were not used for longest. This one stays even when it is larger than the cache, until the
+    /// The place of a value that takes `bytes`, empty when it has to be loaded. Others go for it, first the abandoned
+    /// ones and then those that are needed least. This one stays even when it is larger than the cache, until the
     /// next one is asked for.
     pub(crate) fn slot(&self, key: &K, bytes: usize) -> Arc<OnceCell<V>> {
         let mut state = self.state.lock();
         state.uses += 1;
         let used = state.uses;
         if let Some(slot) = state.slots.get_mut(key) {
-            (slot.used, slot.is_spent) = (used, false);
+            (slot.used, slot.need) = (used, Need::InUse);
             return Arc::clone(&slot.cell);
         }
         self.drop_spent(&mut state, bytes);
-        state.evict(self.bytes_max.saturating_sub(bytes), |_| true);
-        state.insert(key, bytes)
+        let room = self.bytes_max.saturating_sub(bytes);
+        state.evict(room, |slot| used - slot.used > ABANDONED_AFTER);
+        state.evict(room, |_| true);
+        state.insert(key, bytes, Need::InUse)
     }
 
     /// The place for a value that may be wanted soon; `None` when it is there already, or values in use leave no room.
@@ -61,24 +75,24 @@ impl<K: Ord + Clone, V> Cache<K, V> {
         let mut state = self.state.lock();
         let (room, now) = (self.bytes_max.checked_sub(bytes)?, state.uses);
         if let Some(slot) = state.slots.get_mut(key) {
-            (slot.used, slot.is_spent) = (now, false);
+            (slot.used, slot.need) = (now, slot.need.max(Need::Ahead));
             return None;
         }
         self.drop_spent(&mut state, bytes);
         state.evict(room, |slot| now - slot.used > ABANDONED_AFTER);
-        (state.bytes <= room).then(|| state.insert(key, bytes))
+        (state.bytes <= room).then(|| state.insert(key, bytes, Need::Ahead))
     }
 
-    /// A reader has passed the end of a value.
-    pub(crate) fn spend(&self, key: &K) {
+    /// A reader needs a value less than before.
+    pub(crate) fn lower(&self, key: &K, need: Need) {
         if let Some(slot) = self.state.lock().slots.get_mut(key) {
-            slot.is_spent = true;
+            slot.need = slot.need.min(need);
         }
     }
 
     /// Spent values stay for other readers only while the cache, with `bytes` more, is at most a third full.
     fn drop_spent(&self, state: &mut State<K, V>, bytes: usize) {
-        state.evict((self.bytes_max / 3).saturating_sub(bytes), |slot| slot.is_spent);
+        state.evict((self.bytes_max / 3).saturating_sub(bytes), |slot| slot.need == Need::Spent);
     }
 
     /// Bytes of all that is in it or being loaded.
@@ -88,26 +102,27 @@ impl<K: Ord + Clone, V> Cache<K, V> {
 }
 
 impl<K: Ord + Clone, V> State<K, V> {
-    /// Removes values that `may_go`, the least recently used first, until no more than `bytes_max` are left.
+    /// Removes values that `may_go`, the least needed and oldest first, until no more than `bytes_max` are left.
     fn evict(&mut self, bytes_max: usize, may_go: impl Fn(&Slot<V>) -> bool) {
         while self.bytes > bytes_max {
-            let oldest = self.slots.iter().filter(|(_, slot)| may_go(slot)).min_by_key(|(_, slot)| slot.used);
+            let oldest =
+                self.slots.iter().filter(|(_, slot)| may_go(slot)).min_by_key(|(_, slot)| (slot.need, slot.used));
             let Some(slot) = oldest.map(|(key, _)| key.clone()).and_then(|key| self.slots.remove(&key)) else { break };
             self.bytes -= slot.bytes;
         }
     }
 
-    fn insert(&mut self, key: &K, bytes: usize) -> Arc<OnceCell<V>> {
+    fn insert(&mut self, key: &K, bytes: usize, need: Need) -> Arc<OnceCell<V>> {
         let cell = Arc::new(OnceCell::new());
         self.bytes += bytes;
-        self.slots.insert(key.clone(), Slot { cell: Arc::clone(&cell), bytes, used: self.uses, is_spent: false });
+        self.slots.insert(key.clone(), Slot { cell: Arc::clone(&cell), bytes, used: self.uses, need });
         cell
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use super::Cache;
+    use super::{Cache, Need};
 
     #[test]
     fn the_oldest_go_first_and_the_bound_holds() {
@@ -138,7 +153,7 @@ mod tests {
                 loads += cells.filter(|cell| cell.set(()).is_ok()).map(|_| 1_u32).sum::<u32>();
                 bytes = bytes.max(cache.bytes());
                 if part == 3 {
-                    cache.spend(&(reader, chunk));
+                    cache.lower(&(reader, chunk), Need::Spent);
                 }
             }
         }

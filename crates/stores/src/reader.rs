@@ -3,7 +3,7 @@
 //! Chunks and indexes come through a bounded cache, and the next chunks are fetched while one is being read. A load
 //! goes on when its reader has gone: the client's next fetch finds it.
 
-use crate::cache::Cache;
+use crate::cache::{Cache, Need};
 use crate::store::{Fault, Store};
 use base::{LeaderEpoch, Offset, Timestamp, Uuid};
 use bytes::Bytes;
@@ -178,7 +178,7 @@ impl Reader {
         let chunks = &manifest.chunks;
         let first = chunks.at(read.start.saturating_sub(read.end - read.start)).saturating_sub(1);
         let end = if read.end == chunks.file_bytes { chunks.count() } else { chunks.at(read.start) };
-        (first..end).for_each(|at| self.pieces.spend(&(copied.segment.id, Piece::Chunk(at))));
+        (first..end).for_each(|at| self.pieces.lower(&(copied.segment.id, Piece::Chunk(at)), Need::Spent));
     }
 
     /// Bytes of the segment file, fewer at its end.
@@ -194,6 +194,9 @@ impl Reader {
             // A piece keeps its whole chunk in memory, for as long as a client takes to read it. A small one must not.
             let is_large = piece.len() * 2 > chunk.len();
             pieces.push(if is_large { chunk.slice(piece) } else { Bytes::copy_from_slice(&chunk[piece]) });
+            if to == part.end {
+                self.pieces.lower(&(copied.segment.id, Piece::Chunk(at)), Need::Passed);
+            }
             from = to;
         }
         Ok(Records(pieces))

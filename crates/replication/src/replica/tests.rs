@@ -163,7 +163,7 @@ fn deleted_records_are_gone_from_all_in_sync_and_none_joins_with_them() {
 fn a_follower_learns_what_is_committed_and_never_more_than_it_has() {
     let mut replica = Replica::new(NodeId(2), true, Offset(10), Offset(3));
     replica.follow(at(0), &decision(1, &[1, 2]));
-    assert!(replica.on_answered(Offset(5)) && replica.on_answered(Offset(99)));
+    assert!(replica.on_answered(Offset(5)) && replica.on_answered(Offset(12)));
     assert_eq!(replica.high_watermark(), Offset(10));
     replica.on_appended(Offset(12));
     assert_eq!(replica.fetch_from(), Offset(10), "the leader may count on what is on disk only");

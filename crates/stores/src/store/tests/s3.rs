@@ -153,6 +153,7 @@ fn a_wrong_secret_is_refused_and_not_shown() {
 /// Reading ahead once evicted the chunks that other partitions were in the middle of, and each request costs money.
 #[test]
 fn partitions_that_are_read_in_turn_fetch_each_chunk_about_once() {
+    // As with the defaults: a fetch is a quarter of a chunk, and has many batches.
     const CHUNK_BYTES: usize = 20_000;
     run(async {
         let folder = Scratch::new("s3-turns");
@@ -160,12 +161,12 @@ fn partitions_that_are_read_in_turn_fetch_each_chunk_about_once() {
         let (chunk_bytes, cache_bytes) = (CHUNK_BYTES as u64, 12 * CHUNK_BYTES);
         let (store, reader) =
             open(StoreSettings { chunk_bytes, cache_bytes, read_ahead_bytes: 2 * chunk_bytes, ..settings });
-        let segments: Vec<_> = (0..8).map(|at| segment(1_000 * at, 80, &[7; 500])).collect();
+        let segments: Vec<_> = (0..8).map(|at| segment(1_000 * at, 400, &[7; 75])).collect();
         for (copied, file, indexes) in &segments {
             store.put((&copied.place, &copied.segment), file, indexes, u64::MAX).await.unwrap();
         }
         let len = segments[0].1.0.len();
-        for offset in (0..160).step_by(8) {
+        for offset in (0..800).step_by(40) {
             for (copied, ..) in &segments {
                 let from = Offset(copied.segment.first.0 + offset);
                 assert_eq!(reader.read(copied, from, len / 20, true).await.unwrap().len(), len / 20);
