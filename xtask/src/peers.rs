@@ -27,6 +27,7 @@ pub(crate) fn run() {
 fn debian() -> Result<(), Fault> {
     peers::kcat()?;
     peers::prometheus()?;
+    peers::network_tools()?;
     peers::debian("strace", "--version")?;
     peers::debian("chromium", "--version")?;
     peers::debian("valgrind", "--version").map(drop)

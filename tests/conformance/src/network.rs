@@ -3,6 +3,7 @@
 //! Packets are dropped and not refused, as by a cable that is pulled out: the other side hears nothing.
 
 use crate::fault::Fault;
+use crate::peers;
 use crate::process::{CLIENT_DEADLINE, run};
 use std::process::Command;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -44,6 +45,7 @@ impl Network {
     /// Makes so many machines, all connected. Skipped where the rig may not do that.
     pub fn new(len: usize) -> Result<Network, Fault> {
         static MADE: AtomicU32 = AtomicU32::new(0);
+        peers::network_tools()?;
         let id = std::process::id().wrapping_mul(8) + MADE.fetch_add(1, Ordering::Relaxed);
         // Addresses of this range are for tests of devices (RFC 2544), so that no machine has them.
         let network = Network { name: format!("tw{}", id % 100_000), prefix: format!("198.18.{}", id % 256), len };

@@ -38,6 +38,12 @@ pub fn psql() -> Result<PathBuf, Fault> {
     program_of("postgresql-client", "psql", "--version")
 }
 
+/// `ip` and `iptables`, which make network namespaces and cut their links.
+pub fn network_tools() -> Result<(), Fault> {
+    program_of("iproute2", "ip", "-Version")?;
+    debian("iptables", "--version").map(drop)
+}
+
 /// A program of a Debian package.
 fn program_of(name: &str, program: &str, version: &str) -> Result<PathBuf, Fault> {
     let path = PathBuf::from(program);
