@@ -2,17 +2,19 @@
 //! costs the node, compared with `bench/baseline.json`.
 //!
 //! A count is the difference of two runs of the node, one with a number of requests and one without them, divided by
-//! that number: so start, stop and the set-up of the load cancel out. One request is in flight at a time, and none is
-//! sent before the node has gone to sleep again: a request that came earlier would save it a system call or two, more
-//! of them on a quicker machine.
+//! that number. Both last equally long, so start, stop, the set-up of the load and the node's housekeeping cancel out.
+//! One request is in flight at a time, and none is sent before the node has gone to sleep again: a request that came
+//! earlier would save it a system call or two, more of them on a quicker machine.
 
 mod tools;
 
 use crate::admin;
 use crate::connection::Connection;
+use crate::load::bystander::pause;
 use crate::load::drain::fetched;
 use crate::wire::{batch, requests};
 use conformance::fault::{During, Fault, ensure, fail};
+use conformance::process::now;
 use conformance::rig::{Rig, Scene, workspace};
 use serde::{Deserialize, Serialize};
 use std::collections::BTreeMap;
@@ -86,30 +88,34 @@ pub fn run(record: bool) -> Result<(), Fault> {
     if record { write(found) } else { compare(&read()?, &found, ci) }
 }
 
-/// Every route with one tool. Routes with the same settings share the run without requests.
+/// Every route with one tool.
 fn count(scene: &Scene<'_>, tool: Tool) -> Result<BTreeMap<String, f64>, Fault> {
     let mut found = BTreeMap::new();
-    let mut base: Option<(&[(&str, &str)], Counts)> = None;
     for route in ROUTES {
-        let idle = match base.take().filter(|(settings, _)| *settings == route.settings) {
-            Some((_, idle)) => idle,
-            None => once(scene, tool, route, 0)?,
-        };
-        let busy = once(scene, tool, route, tool.requests())?;
+        let (busy, took) = once(scene, tool, route, tool.requests(), Duration::ZERO)?;
+        let (idle, _) = once(scene, tool, route, 0, took)?;
         let each = busy.per_request(&idle, tool.requests());
         let name = format!("{} per request: {}", tool.unit(), route.name);
         println!("{name}: {:.2}{}", each.total, each.shown());
         found.insert(name, (each.total * 100.0).round() / 100.0);
-        base = Some((route.settings, idle));
     }
     Ok(found)
 }
 
-/// One run of the node under a tool, from start to a clean stop.
-fn once(scene: &Scene<'_>, tool: Tool, route: &Route, requests: usize) -> Result<Counts, Fault> {
+/// One run of the node under a tool, from start to a clean stop. Its load lasts for `at_least`; returns for how long.
+fn once(
+    scene: &Scene<'_>,
+    tool: Tool,
+    route: &Route,
+    requests: usize,
+    at_least: Duration,
+) -> Result<(Counts, Duration), Fault> {
     let node = tool.start(scene, route.settings).during(route.name)?;
+    let begun = now();
     load(node.address(), route.work, requests).during(route.name)?;
-    node.finish()
+    pause(at_least.saturating_sub(now() - begun))?;
+    let took = now() - begun;
+    Ok((node.finish()?, took))
 }
 
 fn load(address: &str, work: Work, requests: usize) -> Result<(), Fault> {
@@ -126,7 +132,7 @@ fn load(address: &str, work: Work, requests: usize) -> Result<(), Fault> {
     };
     let mut offset = 1;
     for _ in 0..requests {
-        let_it_sleep();
+        pause(PAUSE)?;
         match work {
             Work::Produce(_) => expect_written(&mut connection, &mut small)?,
             Work::Fetch => {
@@ -139,11 +145,6 @@ fn load(address: &str, work: Work, requests: usize) -> Result<(), Fault> {
         }
     }
     Ok(())
-}
-
-#[expect(clippy::disallowed_methods, reason = "the node shall find nothing to do, in real time")]
-fn let_it_sleep() {
-    std::thread::sleep(PAUSE);
 }
 
 fn expect_written(connection: &mut Connection, request: &mut [u8]) -> Result<(), Fault> {

@@ -45,8 +45,8 @@ pub fn beside<T>(
     })
 }
 
-/// Lets time pass, as the work beside which bystanders show their usual times.
-#[expect(clippy::disallowed_methods, reason = "the bystanders are measured meanwhile, in real time")]
+/// Lets time pass. It can take the place of the work that bystanders ask beside, to get their usual times.
+#[expect(clippy::disallowed_methods, reason = "a node is measured meanwhile, in real time")]
 pub fn pause(time: Duration) -> Result<(), Fault> {
     std::thread::sleep(time);
     Ok(())
