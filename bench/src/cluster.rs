@@ -16,7 +16,7 @@ pub const NODES: [i32; 3] = [1, 2, 3];
 
 /// A running cluster. Its processes are killed when it is dropped.
 pub struct Cluster {
-    /// One of the contestants' names in [`crate::lab`].
+    /// The contestant's name, a constant of [`crate::lab`].
     pub name: &'static str,
     plans: BTreeMap<i32, Plan>,
     running: RefCell<BTreeMap<i32, Running>>,

@@ -102,7 +102,7 @@ fn count(scene: &Scene<'_>, tool: Tool) -> Result<BTreeMap<String, f64>, Fault> 
     Ok(found)
 }
 
-/// One run of the node under a tool, from start to a clean stop. Its load lasts for `at_least`; returns for how long.
+/// Runs the node under a tool, with a load that lasts `at_least` so long. Returns the counts and the load's duration.
 fn once(
     scene: &Scene<'_>,
     tool: Tool,

@@ -14,7 +14,7 @@ const AROUND: Duration = Duration::from_secs(1);
 
 /// A node or a cluster that takes turns with others.
 pub trait Named {
-    /// One of the contestants' names in [`crate::lab`].
+    /// The contestant's name, a constant of [`crate::lab`].
     fn name(&self) -> &'static str;
 }
 

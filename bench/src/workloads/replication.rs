@@ -31,7 +31,7 @@ const REST: Duration = Duration::from_secs(5);
 /// A JVM gets this much load of a case before it is measured.
 const WARM_UP: Duration = Duration::from_secs(8);
 
-/// One connection's batches to one partition.
+/// A producer that sends batches to a single partition.
 #[derive(Clone, Copy)]
 struct Stream {
     name: &'static str,

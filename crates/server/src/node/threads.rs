@@ -48,7 +48,7 @@ impl Node {
         Ok(())
     }
 
-    /// One committer a log dir, and one flusher.
+    /// Starts a committer and a flusher for each log dir.
     pub(super) fn start_committers(&mut self) -> std::io::Result<()> {
         for at in 0..self.broker.log_dirs.len() {
             let broker = Arc::clone(&self.broker);

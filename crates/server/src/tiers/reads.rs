@@ -35,8 +35,8 @@ pub(crate) struct TieredRecords {
     pub(crate) aborted: Option<Vec<TxnEntry>>,
 }
 
-/// Records of the store as a part of an answer. They are sent from where they lie: a copy for each client would take as
-/// long as bringing them.
+/// Records from tiered storage as a part of an answer. The connection sends them from the cache, because copying
+/// them for each client would take as long as fetching them.
 #[derive(Debug)]
 struct Brought(Records);
 

@@ -244,7 +244,7 @@ async fn undelete(nodes: i32) {
     cluster.wait_ready().await;
     let third = client(&cluster).await;
     until("the records are back", async || offset(&third, LATEST_TIERED).await >= i64::from(copied) - 1).await;
-    // One more segment may have been copied before the deletion.
+    // The leader may have copied another segment before the deletion.
     let copied = u32::try_from(offset(&third, LATEST_TIERED).await).expect("a small offset") + 1;
     fill(&third, copied..7_000).await;
     assert!(consume(&third, "t", 7_000).await == (0..7_000).collect::<Vec<u32>>());

@@ -1,4 +1,4 @@
-//! One store on disk, with its newest rows in memory.
+//! A state store on disk. It keeps its newest rows in memory.
 //!
 //! Changes are written out as sorted files, which fjall takes over whole or not at all. They bypass its journal, which
 //! a start would have to read back. The offsets that the rows are as of stand among them, in a row of their own.

@@ -19,7 +19,7 @@ use std::time::Duration;
 /// So many sweeps pass a resting partition within `replica.lag.time.max.ms`, or half as many at least.
 const SWEEPS: u32 = 6;
 
-/// One entry for each fetch of a follower that waits: as many as there are connections at most.
+/// The waiting fetches of followers. The limits on connections and on their pipelines bound the list.
 #[derive(Default)]
 pub(crate) struct FollowerFetches(Mutex<Vec<Entry>>);
 
