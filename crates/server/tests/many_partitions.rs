@@ -10,6 +10,7 @@ mod node;
 
 use config::NodeConfig;
 use net::{Outgoing, Reply};
+use parking_lot::{Condvar, Mutex};
 use protocol::ApiKey;
 use protocol::frame::encode_request;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -19,9 +20,10 @@ use record::{BatchBuilder, BatchOptions, NewRecord};
 use server::{Environment, SteppedConnection, SteppedNode};
 use std::io;
 use std::path::Path;
-use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use std::sync::{Arc, Barrier};
 use std::task::{Context, Poll, Waker};
+use std::time::Duration;
 use storage::{BoundedDisk, Disk, DiskFile, DiskFileWrapper, DiskWrapper, Entry, OpenMode, RealDisk};
 use testing::Scratch;
 
@@ -237,9 +239,25 @@ fn check(what: &str, value: f64, max: f64) {
     assert!(value <= max, "{what}: {value}, {max} are allowed");
 }
 
+/// `parking_lot` allocates a table for the whole process when threads first wait for a lock, which is a matter of luck.
+/// After this it has one that is large enough.
+fn allocate_lock_table() {
+    const THREADS: usize = 64;
+    let all_have_waited = Barrier::new(THREADS);
+    std::thread::scope(|scope| {
+        for _ in 0..THREADS {
+            scope.spawn(|| {
+                Condvar::new().wait_for(&mut Mutex::new(()).lock(), Duration::ZERO);
+                all_have_waited.wait();
+            });
+        }
+    });
+}
+
 /// One after the other: the heap is the process's. A log dir's path is kept once, however long it is.
 #[tokio::test]
 async fn a_partition_costs_no_more_than_it_did() {
+    allocate_lock_table();
     let short = many_partitions_are_made_stopped_and_found_again("wide");
     let long = many_partitions_are_made_stopped_and_found_again(&format!("wide-{}", "x".repeat(200)));
     for (short, long) in short.into_iter().zip(long) {
