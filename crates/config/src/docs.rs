@@ -412,6 +412,7 @@ const TEXTS: &[(&str, &str)] = &[
     ("thalweg.insecure.listeners", "Whether listeners that ask for no password may be bound to other addresses than loopback; a node that has such refuses to start without."),
     ("thalweg.metrics.listen", "HOST:PORT for metrics and health over HTTP; empty switches them off."),
     ("thalweg.metrics.series.max", "How many series of topics, partitions and groups the metrics show at most; `thalweg_left_out_series` tells how many more there are."),
+    ("thalweg.ssl.kernel.enable", "Whether the kernel encrypts and decrypts for listeners with TLS (kTLS), so that segments are sent without a copy. A connection then ends where it would get new keys."),
     ("thalweg.threads", "How many event loops serve connections; 0 is one a core."),
     ("thalweg.tiers.deleted.retention.ms", "How long in ms the tiered records of a deleted topic stay in the store, so that `thalweg topic undelete` can bring it back; 0 deletes them at once, as Kafka does."),
     ("thalweg.tiers.origin", "The deleted topic whose tiered records this one begins with. `thalweg topic undelete` gives it to a topic that it makes, and takes it away when the records are there."),

@@ -360,6 +360,8 @@ pub const ROWS: &[Row] = &[
     Row { name: "thalweg.metrics.listen", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     // Ours: how many series of topics and groups /metrics shows.
     Row { name: "thalweg.metrics.series.max", kind: Kind::Int, default: Some("20000"), valid: "[0,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
+    // Ours: whether the kernel encrypts for listeners with TLS.
+    Row { name: "thalweg.ssl.kernel.enable", kind: Kind::Boolean, default: Some("false"), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     // Ours: event loops; 0 for one a core.
     Row { name: "thalweg.threads", kind: Kind::Int, default: Some("0"), valid: "[0,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
     // Ours: how long a deleted topic can be brought back; 0 for not at all.

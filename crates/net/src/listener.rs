@@ -297,11 +297,11 @@ impl ConnectionLoop {
 async fn shake_hands<S>(tls: &TlsServer, stream: TcpStream, peer: &Peer, wiring: &Wiring<S>) -> Option<Transport> {
     let mut shutdown = wiring.shutdown.clone();
     let shaken = tokio::select! {
-        shaken = tls.accept(stream) => shaken,
+        shaken = tls.accept_transport(stream) => shaken,
         _ = shutdown.begun() => return None,
     };
     match shaken {
-        Ok(stream) => Some(Transport::Tls(Box::new(stream))),
+        Ok(transport) => Some(transport),
         Err(error) => {
             if let Some(suppressed) = wiring.log.admit(tokio::time::Instant::now()) {
                 tracing::warn!(listener = %peer.listener, remote = %peer.remote, suppressed, "closed a connection: TLS failed: {}", safe(&error.to_string()));

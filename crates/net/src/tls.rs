@@ -5,14 +5,17 @@
 //! nothing: the log says why.
 
 mod below;
+mod kernel;
 mod settings;
 mod trust;
 
+use crate::transport::Transport;
 use arc_swap::ArcSwap;
 pub(crate) use below::Below;
+pub(crate) use kernel::KernelTls;
 use parking_lot::Mutex;
 use rustls::pki_types::ServerName;
-use rustls::{ClientConfig, server::Acceptor};
+use rustls::{ClientConfig, CommonState, server::Acceptor};
 pub use settings::{ClientAuth, TlsSettings};
 use std::fmt;
 use std::io;
@@ -21,7 +24,7 @@ use std::sync::Arc;
 use std::time::SystemTime;
 use tokio::net::TcpStream;
 use tokio::time::Duration;
-use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream};
+use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream, server};
 
 /// How long a client may take for its handshake: a slow one holds a socket and a place among the connections (S13).
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -116,9 +119,28 @@ impl TlsServer {
     /// # Errors
     /// When it does not speak TLS as the settings have it, or takes too long.
     pub async fn accept(&self, stream: TcpStream) -> io::Result<TlsSocket> {
+        self.shake_hands(Below::new(stream)).await.map(TlsStream::Server)
+    }
+
+    /// As [`TlsServer::accept`]. Then the kernel takes over, if the settings ask for that and it can.
+    pub(crate) async fn accept_transport(&self, stream: TcpStream) -> io::Result<Transport> {
+        if !self.0.load().settings.prefers_kernel {
+            return self.accept(stream).await.map(|stream| Transport::Tls(Box::new(stream)));
+        }
+        let mut stream = self.shake_hands(Below::by_records(stream)).await?;
+        let (below, connection) = stream.get_mut();
+        let has_read_on = connection.process_new_packets().map_err(io::Error::other)?.plaintext_bytes_to_read() > 0;
+        if below.end_by_records() && !has_read_on && kernel::prepare(below.socket()) {
+            let (below, connection) = stream.into_inner();
+            return KernelTls::take_over(below, connection).map(|tls| Transport::Kernel(Box::new(tls)));
+        }
+        Ok(Transport::Tls(Box::new(TlsStream::Server(stream))))
+    }
+
+    async fn shake_hands(&self, below: Below) -> io::Result<server::TlsStream<Below>> {
         let config = self.0.load().config.load_full();
         let shaken = async {
-            let hello = LazyConfigAcceptor::new(Acceptor::default(), Below::new(stream)).await?;
+            let hello = LazyConfigAcceptor::new(Acceptor::default(), below).await?;
             let config = config.for_client(hello.client_hello().named_groups());
             hello.into_stream(config).await
         };
@@ -126,8 +148,13 @@ impl TlsServer {
         let too_slow = |_| io::Error::new(io::ErrorKind::TimedOut, "the client took too long");
         let mut stream = in_time.map_err(too_slow)??;
         stream.get_mut().1.set_buffer_limit(Some(RECORDS_BYTES_MAX));
-        Ok(TlsStream::Server(stream))
+        Ok(stream)
     }
+}
+
+/// The certificate that the other side has shown.
+pub(crate) fn certificate_of(connection: &CommonState) -> Option<Arc<[u8]>> {
+    connection.peer_certificates()?.first().map(|certificate| Arc::from(certificate.as_ref()))
 }
 
 /// TLS of a client's connections.

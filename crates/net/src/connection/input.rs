@@ -4,7 +4,7 @@
 
 use crate::pool::{BUFFER_BYTES, Pool};
 use crate::request_memory::{Grant, Share};
-use crate::tls::Below;
+use crate::tls::{Below, KernelTls};
 use crate::transport::Transport;
 use bytes::BufMut;
 use bytes::buf::Limit;
@@ -12,8 +12,9 @@ use std::future::Future;
 use std::io;
 use std::ops::Range;
 use std::pin::pin;
-use std::task::{Context, Poll};
+use std::task::{Context, Poll, ready};
 use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
 use tokio::time::{Duration, Instant};
 use tokio_rustls::TlsStream;
 
@@ -201,6 +202,7 @@ impl<P: Pool> Input<P> {
         let read = match transport {
             Transport::Plain(stream) => pin!(stream.read_buf(&mut limited)).poll(cx),
             Transport::Tls(stream) => read_records(stream, &mut limited, cx),
+            Transport::Kernel(tls) => read_opened(&tls.socket, &mut limited, cx),
         };
         match read {
             Poll::Ready(Ok(0)) => Ok(Received::End),
@@ -337,6 +339,18 @@ fn read_records(
         }
     }
     Poll::Ready(Ok(all))
+}
+
+/// Reads what the kernel has decrypted. A short read does not show that the socket is empty: it may end before an alert.
+fn read_opened(socket: &TcpStream, room: &mut Limit<&mut Vec<u8>>, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
+    loop {
+        ready!(socket.poll_read_ready(cx))?;
+        match socket.try_read_buf(room) {
+            Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+            Err(error) if KernelTls::is_last_record(&error) => return Poll::Ready(Ok(0)),
+            read => return Poll::Ready(read),
+        }
+    }
 }
 
 #[cfg(test)]

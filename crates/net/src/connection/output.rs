@@ -1,5 +1,5 @@
 //! The sending half: many small replies in one gathered send; file ranges by sendfile in slices, their headers with
-//! MSG_MORE. With TLS everything passes through this process, a piece at a time.
+//! MSG_MORE. With TLS everything passes through this process, a piece at a time, unless the kernel encrypts.
 
 use crate::service::{Outgoing, SendFile, Service, Warming};
 use crate::transport::Transport;
@@ -112,18 +112,20 @@ impl Output {
                 break;
             }
             let sent = match transport {
-                Transport::Plain(stream) => match stream.poll_write_ready(cx) {
-                    Poll::Pending => return Ok(Sent::Nothing),
-                    Poll::Ready(ready) => {
-                        ready.map_err(|_| None)?;
-                        // The socket may be full for long, and a slice gone from memory then.
-                        let sent = if in_file { self.send_file(stream) } else { self.send_bytes(stream) };
-                        if sent.is_ok() {
-                            self.cool_down();
+                Transport::Plain(_) | Transport::Kernel(_) => {
+                    let stream = transport.socket();
+                    let Poll::Ready(ready) = stream.poll_write_ready(cx) else { return Ok(Sent::Nothing) };
+                    ready.map_err(|_| None)?;
+                    // The socket may be full for long, and a slice gone from memory then.
+                    let sent = if in_file { self.send_file(stream) } else { self.send_bytes(stream) };
+                    if let Ok(bytes) = sent {
+                        self.cool_down();
+                        if let Transport::Kernel(tls) = transport {
+                            tls.count(bytes)?;
                         }
-                        sent
                     }
-                },
+                    sent
+                }
                 Transport::Tls(_) => match self.encrypt(transport, in_file, cx) {
                     Poll::Pending => {
                         self.cool_down();

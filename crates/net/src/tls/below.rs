@@ -26,11 +26,68 @@ pub struct Below {
     /// Bytes that were read and not taken yet: `ahead[from..]`.
     ahead: Vec<u8>,
     from: usize,
+    /// During a handshake after which the kernel may take over.
+    record: Option<RecordCursor>,
+}
+
+/// Bytes of a record's header. The last two are the length of the rest.
+const HEADER_BYTES: usize = 5;
+
+/// How far a record of TLS has been read.
+#[derive(Debug, Default)]
+struct RecordCursor {
+    header: [u8; HEADER_BYTES],
+    read: usize,
+}
+
+impl RecordCursor {
+    /// Bytes up to the end of the header, or else of the record.
+    fn left(&self) -> usize {
+        let body = usize::from(u16::from_be_bytes([self.header[3], self.header[4]]));
+        HEADER_BYTES + if self.read < HEADER_BYTES { 0 } else { body } - self.read
+    }
+
+    fn poll_read(
+        &mut self,
+        stream: &mut TcpStream,
+        cx: &mut Context<'_>,
+        to: &mut ReadBuf<'_>,
+    ) -> Poll<io::Result<()>> {
+        if self.left() == 0 {
+            // rustls reads for as long as there are bytes. The pause lets it see that the handshake is over.
+            self.read = 0;
+            cx.waker().wake_by_ref();
+            return Poll::Pending;
+        }
+        let mut part = ReadBuf::new(to.initialize_unfilled_to(self.left().min(to.remaining())));
+        ready!(Pin::new(stream).poll_read(cx, &mut part))?;
+        let read = part.filled().len();
+        if self.read < HEADER_BYTES {
+            self.header[self.read..][..read].copy_from_slice(part.filled());
+        }
+        self.read += read;
+        to.advance(read);
+        Poll::Ready(Ok(()))
+    }
 }
 
 impl Below {
     pub(crate) fn new(stream: TcpStream) -> Below {
-        Below { stream, ahead: Vec::new(), from: 0 }
+        Below { stream, ahead: Vec::new(), from: 0, record: None }
+    }
+
+    /// A socket that reads one record at a time, so that the requests behind a handshake stay in the kernel.
+    pub(crate) fn by_records(stream: TcpStream) -> Below {
+        Below { record: Some(RecordCursor::default()), ..Below::new(stream) }
+    }
+
+    /// Reads ahead from now on. Returns whether only whole records were read so far.
+    pub(crate) fn end_by_records(&mut self) -> bool {
+        self.record.take().is_some_and(|record| record.read == 0 || record.left() == 0)
+    }
+
+    pub(crate) fn into_socket(self) -> TcpStream {
+        self.stream
     }
 
     pub(crate) fn socket(&self) -> &TcpStream {
@@ -50,6 +107,9 @@ impl Below {
 impl AsyncRead for Below {
     fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         let this = self.get_mut();
+        if let Some(record) = &mut this.record {
+            return record.poll_read(&mut this.stream, cx, buffer);
+        }
         if !this.ahead.is_empty() {
             this.take(buffer);
             return Poll::Ready(Ok(()));

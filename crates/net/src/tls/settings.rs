@@ -75,6 +75,8 @@ pub struct TlsSettings {
     versions: Vec<&'static SupportedProtocolVersion>,
     cipher_suites: Vec<String>,
     checks_host: bool,
+    /// `thalweg.ssl.kernel.enable`.
+    pub(super) prefers_kernel: bool,
 }
 
 impl TlsSettings {
@@ -100,6 +102,7 @@ impl TlsSettings {
             versions: versions(&listed("ssl.enabled.protocols"))?,
             cipher_suites: listed("ssl.cipher.suites"),
             checks_host: true,
+            prefers_kernel: value("thalweg.ssl.kernel.enable").is_some_and(|value| value.eq_ignore_ascii_case("true")),
         })
     }
 
@@ -275,6 +278,7 @@ fn with_curves(settings: &TlsSettings, curves: &[&'static dyn SupportedKxGroup])
     let mut config = builder.with_single_cert(chain, key).map_err(|error| unusable(&error))?;
     // The order of `ssl.cipher.suites` counts, as with Java's servers.
     config.ignore_client_order = true;
+    config.enable_secret_extraction = settings.prefers_kernel;
     Ok(config)
 }
 

@@ -1,5 +1,7 @@
 //! The same over TLS, with certificates of an authority of our own.
 
+mod kernel;
+
 use super::files::{answer, content, os_file};
 use super::*;
 use crate::tls::{Below, TlsClient, TlsSettings};

@@ -1,0 +1,106 @@
+//! Listeners that ask for TLS in the kernel. On a kernel without it, these tests show that rustls goes on;
+//! `tests/kernel-tls` runs them on one that has it.
+
+use super::*;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+const IN_KERNEL: (&str, &str) = ("thalweg.ssl.kernel.enable", "true");
+
+/// Ask after a handshake: the first one may load the module.
+fn kernel_has_tls() -> bool {
+    let protocols = std::fs::read_to_string("/proc/sys/net/ipv4/tcp_available_ulp").expect("Linux lists them");
+    protocols.split_whitespace().any(|protocol| protocol == "tls")
+}
+
+/// A file that counts how often it is sent by its descriptor.
+#[derive(Debug)]
+struct Watched(Arc<dyn SendFile>, AtomicUsize);
+
+impl SendFile for Watched {
+    fn with_fd(&self, send: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>> {
+        self.1.fetch_add(1, Ordering::Relaxed);
+        self.0.with_fd(send)
+    }
+
+    fn read_at(&self, position: u64, buf: &mut [u8]) -> io::Result<usize> {
+        self.0.read_at(position, buf)
+    }
+}
+
+#[tokio::test]
+async fn every_cipher_carries_frames_and_files_by_sendfile() {
+    let folder = Scratch::new("ktls-frames");
+    Authority::new().write(&folder);
+    let content = content(3_000_000);
+    for cipher in ["AES_128_GCM_SHA256", "AES_256_GCM_SHA384", "CHACHA20_POLY1305_SHA256"] {
+        for (version, family) in [("TLSv1.3", "TLS"), ("TLSv1.2", "TLS_ECDHE_ECDSA_WITH")] {
+            let suite = format!("{family}_{cipher}");
+            let configs = [("ssl.enabled.protocols", version), ("ssl.cipher.suites", &suite)];
+            let options = secured(&folder, &[&configs[..], &[("ssl.client.auth", "required"), IN_KERNEL]].concat());
+            let service = Rc::new(Script::default());
+            let file = Arc::new(Watched(os_file(&content), AtomicUsize::new(0)));
+            serving(options, Rc::clone(&service), async |running: Running| {
+                let alice = client(&folder, Some("alice.pem"));
+                let mut stream = alice.connect("localhost", running.connect().await).await.expect("TLS begins");
+                // With TLS 1.3 this is in the socket before the listener has read the end of the handshake.
+                stream.write_all(&framed(&[&b"e"[..], &content[..200_000]].concat())).await.expect("writes");
+                assert_eq!(read(&mut stream).await.expect("an echo")[1..], content[..200_000], "{suite}");
+                let pieces = [(Arc::clone(&file) as Arc<dyn SendFile>, 5, 2_500_000), (os_file(&content), 0, 10)];
+                let expected = answer(&service, &[10, 3, 0], &pieces, &content);
+                stream.write_all(&framed(b"f")).await.expect("writes");
+                assert!(read(&mut stream).await.expect("files") == expected, "{suite}: the files are not in order");
+            })
+            .await;
+            assert_eq!(file.1.load(Ordering::Relaxed) > 0, kernel_has_tls(), "{suite}: sent by sendfile");
+            assert_eq!(*service.subjects.borrow(), [Some("CN=alice".to_owned())]);
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_client_that_says_goodbye_gets_its_answers_and_a_goodbye() {
+    let folder = Scratch::new("ktls-goodbye");
+    Authority::new().write(&folder);
+    serving(secured(&folder, &[IN_KERNEL]), Rc::default(), async |running: Running| {
+        let mut stream = client(&folder, None).connect("localhost", running.connect().await).await.expect("TLS begins");
+        stream.write_all(&framed(b"e!")).await.expect("writes");
+        // The socket stays open: the alert alone must tell.
+        stream.get_mut().1.send_close_notify();
+        stream.flush().await.expect("writes");
+        assert_eq!(read(&mut stream).await.expect("an echo"), b"e!");
+        assert_eq!(stream.read(&mut [0]).await.expect("without the listener's alert this is an error"), 0);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_client_that_asks_for_new_keys_is_not_left_waiting() {
+    let folder = Scratch::new("ktls-new-keys");
+    Authority::new().write(&folder);
+    serving(secured(&folder, &[IN_KERNEL]), Rc::default(), async |running: Running| {
+        let client = client(&folder, None);
+        let mut stream = client.connect("localhost", running.connect().await).await.expect("TLS begins");
+        let TlsStream::Client(own) = &mut stream else { panic!("it is a client") };
+        own.get_mut().1.refresh_traffic_keys().expect("TLS 1.3 has that");
+        stream.write_all(&framed(b"e!")).await.expect("writes");
+        assert_eq!(read(&mut stream).await.is_err(), kernel_has_tls(), "the kernel ends it, rustls answers");
+        assert_eq!(ask(&running, &client, "localhost").await.expect("it connects again"), b"e!");
+    })
+    .await;
+}
+
+/// The kernel can only take over if rustls has read the handshake and nothing behind it.
+#[tokio::test]
+async fn a_socket_is_read_a_record_at_a_time() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");
+    let mut sender = TcpStream::connect(listener.local_addr().expect("an address")).await.expect("a connection");
+    let records = [[22, 3, 3, 0, 2, 7, 7], [23, 3, 3, 0, 2, 8, 8]].concat();
+    sender.write_all(&records).await.expect("writes");
+    let mut below = Below::by_records(listener.accept().await.expect("a connection").0);
+    let mut buffer = [0; 100];
+    assert_eq!(below.read(&mut buffer).await.expect("a header"), 5);
+    assert_eq!(below.read(&mut buffer[5..]).await.expect("the rest"), 2);
+    assert!(below.end_by_records());
+    below.into_socket().read_exact(&mut buffer[7..14]).await.expect("the second record is still there");
+    assert_eq!(buffer[..14], records);
+}
