@@ -24,7 +24,7 @@ use tiers::{Event, Place, RemoteLog, RemoteSegment};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 
-pub(crate) use reads::{TieredRecords, Wanted, begin, to_send, wait_max};
+pub(crate) use reads::{TieredRecords, Wanted, begin, pause_after_failure, to_send, wait_max};
 pub(crate) use state::StateAfter;
 pub(crate) use work::{OwnCluster, run};
 

@@ -183,8 +183,21 @@ impl Reader {
 
     /// Bytes of the segment file, fewer at its end.
     async fn bytes(&self, copied: &Copied, manifest: &Manifest, position: u64, len: usize) -> Result<Records, Fault> {
+        let mut records = Records::default();
+        self.append(copied, manifest, position, len, &mut records).await.map(|()| records)
+    }
+
+    /// As [`Reader::bytes`]; after an error, `records` has the bytes before the chunk that failed.
+    async fn append(
+        &self,
+        copied: &Copied,
+        manifest: &Manifest,
+        position: u64,
+        len: usize,
+        Records(pieces): &mut Records,
+    ) -> Result<(), Fault> {
         let end = manifest.chunks.file_bytes.min(position.saturating_add(len as u64));
-        let (mut pieces, mut from) = (Vec::new(), position);
+        let mut from = position;
         while from < end {
             let at = manifest.chunks.at(from);
             let part = manifest.chunks.part(at);
@@ -199,7 +212,7 @@ impl Reader {
             }
             from = to;
         }
-        Ok(Records(pieces))
+        Ok(())
     }
 
     /// The header of the batch at `position`, which lies whole within the segment; `None` at its end.
@@ -230,7 +243,7 @@ impl Reader {
     /// comes even when it is larger (KIP-74).
     ///
     /// # Errors
-    /// Those of the store; damage.
+    /// Those of the store, and damage, if they keep the first batch from being read. Later ones shorten the result.
     pub async fn read(
         self: &Arc<Self>,
         copied: &Copied,
@@ -252,7 +265,12 @@ impl Reader {
         if first.size > len {
             return Ok(Records::default());
         }
-        let records = self.bytes(copied, &manifest, position, len).await?;
+        let mut records = Records::default();
+        match self.append(copied, &manifest, position, len, &mut records).await {
+            Err(fault) if records.len() < first.size => return Err(fault),
+            Err(fault) => tracing::debug!(%fault, "a read ends early: the next one tries that chunk again"),
+            Ok(()) => {}
+        }
         let last = (position + records.len() as u64).saturating_sub(1);
         self.spend(copied, &manifest, position..position + records.len() as u64);
         self.read_ahead(copied, &manifest, manifest.chunks.at(last));

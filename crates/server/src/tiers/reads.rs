@@ -4,7 +4,8 @@ use super::{Key, Tiers};
 use crate::broker::{Broker, broker_config};
 use crate::partitions::partition::{FoundOffset, Isolation, Partition};
 use crate::request::answer::FileRange;
-use base::{ErrorCode, Offset, Refusal, Timestamp};
+use crate::request::timers::Timers;
+use base::{ErrorCode, Monotonic, Offset, Refusal, Timestamp};
 use net::SendFile;
 use std::io;
 use std::os::fd::BorrowedFd;
@@ -16,6 +17,8 @@ use tokio::task::JoinHandle;
 
 /// How long a read waits until it is known which copies there are.
 const KNOWN_MAX: Duration = Duration::from_secs(10);
+/// How long a client waits for the answer that tells of an error.
+const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 /// Records that a consumer asks for, and that are in tiered storage only.
 pub(crate) struct Wanted {
@@ -79,6 +82,12 @@ pub(crate) fn begin(broker: &Broker, wanted: Wanted) -> Result<Reading<TieredRec
 pub(crate) fn wait_max(broker: &Broker) -> Duration {
     let wait = broker_config(&broker.config, &broker.quorum.borrowed_image(), "remote.fetch.max.wait.ms");
     Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(500))
+}
+
+/// Holds back an answer that tells of a failed read, up to the request's `deadline`: clients ask again at once.
+pub(crate) async fn pause_after_failure(broker: &Broker, timers: &Timers, deadline: Monotonic) {
+    let left = deadline.since(broker.clock.monotonic()).min(PAUSE_MAX);
+    let _is_over: Option<()> = timers.within(left, std::future::pending()).await;
 }
 
 impl Tiers {

@@ -123,6 +123,24 @@ fn a_copy_without_its_manifest_is_none() {
     });
 }
 
+/// One chunk that failed made the whole read fail. Over a store that fails now and then, a read of many chunks hardly
+/// ever succeeded, and its consumer stood still (found by the simulator).
+#[test]
+fn a_read_gives_the_batches_before_a_chunk_that_fails() {
+    run(async {
+        let scratch = Scratch::new("stores");
+        let (store, reader) = open(StoreSettings { chunk_bytes: 100, ..StoreSettings::folder(&*scratch) });
+        let (copied, file, indexes) = segment(0, 20, b"some value");
+        store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+        let object = tiers::layout::object_key("", &copied.place, &copied.segment, tiers::layout::LOG);
+        std::fs::write(scratch.join(object), &file.0[..1_000]).unwrap();
+        assert_eq!(reader.read(&copied, Offset(0), 1 << 20, true).await.unwrap().len(), 1_000);
+        let batch_that_is_cut = 1_000 / (file.0.len() / 20);
+        let next = reader.read(&copied, Offset(2 * batch_that_is_cut as i64), 1 << 20, true).await;
+        assert!(next.is_err(), "the read that gets nowhere tells of the fault: {next:?}");
+    });
+}
+
 /// A disk that fails leaves no whole copy.
 #[test]
 fn a_segment_that_cannot_be_read_is_not_copied() {

@@ -12,6 +12,7 @@ use crate::partitions::partition::{Event, Signal};
 use crate::request::caller::Caller;
 use crate::request::session::Session;
 use crate::shares::{Held, Settings};
+use crate::tiers;
 use base::{ErrorCode, Monotonic, Refusal};
 use net::{ConnContext, Reply};
 use protocol::messages::share_fetch_request::ShareFetchRequest;
@@ -21,9 +22,12 @@ use share::partition::{Acknowledgement, AcquireMode, Wish};
 use share::sessions::{FINAL, FIRST, Place};
 use std::borrow::Cow;
 use std::sync::Arc;
+use tiered::Brought;
 
 /// KIP-1206's mode in which a member never gets more records than it asked for.
 const RECORD_LIMIT: i8 = 1;
+/// How often one request reads tiered storage at most.
+const BRINGS_MAX: usize = 16;
 
 /// A partition that a member reads.
 struct Target {
@@ -212,7 +216,7 @@ fn said(request: &ShareFetchRequest<'_>) -> impl Iterator<Item = (Place, Vec<Ack
 async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> Attempt {
     let signal = Arc::new(Signal::default());
     let _watch = Watch { targets: &plan.targets, signal: &signal };
-    let mut brought = None;
+    let (mut brought, mut brings): (Option<Brought>, usize) = (None, 0);
     loop {
         // Watch first, read second: what happens between the two is then seen by one of them.
         for held in plan.targets.iter().filter_map(|target| target.held.as_ref().ok()) {
@@ -220,13 +224,20 @@ async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> Attempt {
             held.watch(&signal);
         }
         let is_over = broker.clock.monotonic() >= plan.deadline;
-        let attempt = Taker::new(broker, plan, brought.as_ref()).take(is_over);
+        let has_failed = brought.as_ref().is_some_and(|brought| brought.read.is_err());
+        // What was brought may have gone to another member meanwhile.
+        let may_bring = brings == 0 || (brings < BRINGS_MAX && !is_over && !has_failed);
+        let attempt = Taker::new(broker, plan, brought.as_ref()).take(is_over, may_bring);
         if let Some(lacks) = attempt.lacks {
             // Nothing was taken yet.
             brought = Some(tiered::bring(broker, caller, plan, lacks).await);
+            brings += 1;
             continue;
         }
         if is_over || attempt.is_enough(plan) {
+            if has_failed && attempt.bytes == 0 {
+                tiers::pause_after_failure(broker, caller.timers(), plan.deadline).await;
+            }
             return attempt;
         }
         broker.wait(caller.timers(), &signal, plan.deadline).await;

@@ -10,7 +10,6 @@ use crate::request::timers::Timers;
 use crate::tiers::{self, TieredRecords, Wanted, wait_max};
 use base::{ErrorCode, Monotonic, Refusal};
 use std::sync::Arc;
-use std::time::Duration;
 use tokio::task::JoinHandle;
 
 type Reading = Result<JoinHandle<Result<TieredRecords, Refusal>>, Refusal>;
@@ -70,15 +69,10 @@ pub(super) async fn bring(
         }
     }
     if has_failed && attempt.bytes == 0 {
-        // Clients ask again at once after an error.
-        let left = deadline.since(broker.clock.monotonic()).min(PAUSE_MAX);
-        let _is_over: Option<()> = timers.within(left, std::future::pending()).await;
+        tiers::pause_after_failure(broker, timers, deadline).await;
     }
     attempt
 }
-
-/// How long a client waits for the answer that tells of an error.
-const PAUSE_MAX: Duration = Duration::from_secs(1);
 
 fn begin(broker: &Broker, plan: &Plan, at: usize, bytes_max: usize, at_least_one: bool) -> Reading {
     let target = &plan.targets[at];

@@ -73,7 +73,7 @@ pub(super) struct Attempt {
     /// The partition whose next records, from an offset on, have to be fetched from tiered storage before anything is
     /// taken.
     pub(super) lacks: Option<(Place, i64)>,
-    bytes: usize,
+    pub(super) bytes: usize,
 }
 
 impl Attempt {
@@ -104,8 +104,8 @@ impl<'a> Taker<'a> {
     }
 
     /// Takes records. Before the time `is_over`, none is taken as long as there are fewer bytes than were asked for:
-    /// the member would hold them while it waits.
-    pub(super) fn take(&self, is_over: bool) -> Attempt {
+    /// the member would hold them while it waits. Unless it `may_bring`, records in tiered storage count as not there.
+    pub(super) fn take(&self, is_over: bool, may_bring: bool) -> Attempt {
         let plan = self.plan;
         let mut attempt = Attempt { outcomes: Vec::with_capacity(plan.targets.len()), lacks: None, bytes: 0 };
         if !is_over && plan.bytes_min > 1 && self.readable() < plan.bytes_min {
@@ -125,7 +125,7 @@ impl<'a> Taker<'a> {
             }
             attempt.outcomes.push(outcome);
             // The turn of this partition must not pass because others have records at hand.
-            attempt.lacks = self.lacks.take().filter(|_| attempt.bytes == 0 && self.brought.is_none());
+            attempt.lacks = self.lacks.take().filter(|_| attempt.bytes == 0 && may_bring);
             if attempt.lacks.is_some() {
                 break;
             }
