@@ -64,6 +64,7 @@ public final class TablePeer {
     private static final Map<String, Member> MEMBERS = new HashMap<>();
     private static final Map<String, KafkaProducer<byte[], byte[]>> PRODUCERS = new HashMap<>();
     private static final Map<String, KafkaProducer<byte[], byte[]>> TRANSACTIONS = new HashMap<>();
+    private static final SharePeer SHARES = new SharePeer();
     private static final List<String> LINES = new ArrayList<>();
 
     public static void main(String[] args) throws Exception {
@@ -194,7 +195,7 @@ public final class TablePeer {
                 admin.deleteConsumerGroups(List.of(words[0])).all().get();
                 say("deleted");
             }
-            default -> say("unsupported");
+            default -> say(SHARES.answer(command, words, address, admin));
         }
     }
 
@@ -361,7 +362,7 @@ public final class TablePeer {
         records.stream().limit(count).forEach(record -> say(shown(record)));
     }
 
-    private static Map<String, String> options(String[] words) {
+    static Map<String, String> options(String[] words) {
         Map<String, String> options = new HashMap<>();
         for (String word : words) {
             if (!word.contains(";") && word.contains("=") && !word.startsWith("value=") && !word.startsWith("partition=")) {
@@ -451,7 +452,7 @@ public final class TablePeer {
         return records;
     }
 
-    private static void until(String what, BooleanSupplier done) {
+    static void until(String what, BooleanSupplier done) {
         long deadline = System.nanoTime() + DEADLINE_MS * 1_000_000;
         while (!done.getAsBoolean()) {
             if (System.nanoTime() > deadline) {

@@ -300,6 +300,67 @@ class Confluent(Peer):
         self.one(self.admin.incremental_alter_configs([resource]))
         say("altered")
 
+    def do_rules(self, group, *configs):
+        operation = self.admin_module.AlterConfigOpType.SET
+        entries = [self.admin_module.ConfigEntry(*config.split("=", 1), incremental_operation=operation) for config in configs]
+        resource = self.admin_module.ConfigResource(self.admin_module.ConfigResource.Type.GROUP, group, incremental_configs=entries)
+        self.one(self.admin.incremental_alter_configs([resource]))
+        say("altered")
+
+    def do_batch(self, topic, count, value, *words):
+        producer = self.ck.Producer({"bootstrap.servers": self.address, "linger.ms": 20_000, "batch.num.messages": int(count)})
+        time_ms = int(options_of(words).get("ts", time.time() * 1000))
+        reports = []
+        for _ in range(int(count)):
+            producer.produce(topic, value, partition=0, timestamp=time_ms, on_delivery=lambda error, _: reports.append(error))
+        # A flush would send a part of them.
+        until("batch", lambda: producer.poll(0.05) >= 0 and len(reports) == int(count))
+        if reports[0] is not None:
+            raise self.ck.KafkaException(reports[0])
+        say("filled", count)
+
+    def do_share(self, name, group, topic, *words):
+        consumer = self.ck.ShareConsumer({"bootstrap.servers": self.address, "group.id": group, "share.acknowledgement.mode": "explicit",
+                                          "max.poll.records": int(options_of(words).get("max", 500)), "fetch.wait.max.ms": 50})
+        consumer.subscribe([topic])
+        self.members[name] = Member(consumer, topic)
+        say("joined")
+
+    def acquire(self, member):
+        member.buffer = list(member.consumer.poll(0.1))
+        for record in member.buffer:
+            if record.error():
+                raise self.ck.KafkaException(record.error())
+        return member.buffer
+
+    def say_held(self, member):
+        say("held", *([f"{record.offset()}:{record.delivery_count()}" for record in member.buffer] or ["nothing"]))
+
+    def do_hold(self, name):
+        until("records", lambda: self.acquire(self.members[name]))
+        self.say_held(self.members[name])
+
+    def do_quiet(self, name):
+        any(self.acquire(self.members[name]) for _ in range(5))
+        self.say_held(self.members[name])
+
+    def do_follow(self, name):
+        member = self.members[name]
+        until("records", lambda: self.deliver(self.producer({}), member.topic, [(None, b"new", None, 0, None)]) and self.acquire(member))
+        say("first", member.buffer[0].value().decode())
+
+    def do_settle(self, name, verdicts):
+        member, verdicts = self.members[name], verdicts.upper().split(",")
+        for at, record in enumerate(member.buffer):
+            member.consumer.acknowledge(record, self.ck.AcknowledgeType[verdicts[min(at, len(verdicts) - 1)]])
+        for problem in member.consumer.commit_sync(DEADLINE).values():
+            if problem is not None:
+                raise problem
+        say("settled")
+
+    def do_part(self, name):
+        self.do_leave(name)
+
     def do_cut(self, topic, partition, offset):
         deleted = self.one(self.admin.delete_records([self.ck.TopicPartition(topic, int(partition), int(offset))]))
         say("low", partition, deleted.low_watermark)

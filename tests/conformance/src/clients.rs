@@ -117,7 +117,8 @@ impl Client {
     }
 }
 
-fn java_console(scene: &Scene<'_>, address: &str, topic: &str, count: usize) -> Result<Vec<u8>, Fault> {
+/// The first records of a topic's partition 0, a line each, by Kafka's console consumer.
+pub(crate) fn java_console(scene: &Scene<'_>, address: &str, topic: &str, count: usize) -> Result<Vec<u8>, Fault> {
     let count = count.to_string();
     let args = ["--bootstrap-server", address, "--topic", topic, "--partition", "0", "--offset", "earliest"];
     let limits = ["--max-messages", count.as_str(), "--timeout-ms", "30000"];

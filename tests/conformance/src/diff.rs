@@ -2,7 +2,7 @@
 //! a page about it.
 
 use crate::scenarios::{differential, table};
-use crate::table::Row;
+use crate::table::{Row, Site};
 use conformance::fault::{During, Fault, ensure, fail};
 use conformance::node::Kind;
 use conformance::rig::{Rig, Scene, workspace};
@@ -107,7 +107,7 @@ fn is_fresh(page: &str, rows: &[Row], ours: &Outcomes) -> bool {
 fn by_clients(scene: &Scene<'_>, kind: Kind) -> Result<Outcomes, Fault> {
     let plan = table::plan(scene.plan_of(kind)?);
     let node = plan.start(scene)?;
-    let outcomes = table::outcomes(scene, &plan, &node)?;
+    let outcomes = table::outcomes(scene, kind, &node.address, &Site::alone(&plan.data))?;
     node.stop()?;
     Ok(outcomes)
 }

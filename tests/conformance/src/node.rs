@@ -98,7 +98,16 @@ impl Plan {
         Self::members(plans, &format!("controller.quorum.voters={voters}"))
     }
 
-    /// The same with a quorum that nodes join and leave. Each says when it is formatted how it begins.
+    /// Formats and starts the nodes of [`Plan::together`], and waits until all of them serve.
+    pub fn start_together(plans: Vec<Plan>, scene: &Scene<'_>) -> Result<(Vec<Plan>, Vec<Running>), Fault> {
+        let plans = Plan::together(plans);
+        plans.iter().try_for_each(|plan| plan.format(scene, &[]))?;
+        let running = plans.iter().map(|plan| plan.launch(scene)).collect::<Result<Vec<_>, _>>()?;
+        plans.iter().zip(&running).try_for_each(|(plan, running)| plan.await_ready(running).map(drop))?;
+        Ok((plans, running))
+    }
+
+    /// Nodes 1, 2 and so on of a cluster with a quorum that nodes join and leave. Each says when it is formatted how it begins.
     #[must_use]
     pub fn joining(plans: Vec<Plan>) -> Vec<Plan> {
         let server = |plan: &Plan| format!("{}:{}", plan.host, plan.controller_port);

@@ -93,9 +93,8 @@ pub fn kafka_jars() -> Result<PathBuf, Fault> {
 /// The folder with the compiled `Peer.java` and what belongs to it.
 pub fn java_peer(jars: &Path) -> Result<PathBuf, Fault> {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("java");
-    let sources =
-        ["Peer.java", "Bystanders.java", "Command.java", "Members.java", "GroupScript.java", "TablePeer.java"]
-            .map(|name| folder.join(name));
+    let classes = ["Peer", "Bystanders", "Command", "Members", "GroupScript", "TablePeer", "SharePeer"];
+    let sources = classes.map(|name| folder.join(format!("{name}.java")));
     kept("java", &sources, |folder| {
         needs("javac", &["-version"])?;
         let mut command = Command::new("javac");
@@ -262,6 +261,7 @@ pub fn go(name: &str) -> Result<PathBuf, Fault> {
         "go.sum",
         "words/words.go",
         "franz/main.go",
+        "franz/shares.go",
         "login/main.go",
         "mover/main.go",
         "sarama/main.go",

@@ -35,6 +35,7 @@ mod record_commands;
 mod rig;
 mod schema_figures;
 mod schemas;
+mod share_tools;
 pub(crate) mod table;
 mod takeover;
 mod tiers;
@@ -96,6 +97,7 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("group_members_come_back_and_seek_to_times", groups::come_back),
     ("consumer_offsets_hold_what_kafka_writes", group_tools::records_are_kafkas),
     ("kafka_consumer_groups_tool", group_tools::tool),
+    ("kafka_share_groups_tool_and_console_share_consumer", share_tools::work),
     ("kafka_topics_tool", admin::topics),
     ("kafka_configs_tool", admin::configs),
     ("durability_is_described_altered_and_in_force", durability::is_in_force),

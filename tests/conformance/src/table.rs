@@ -23,7 +23,7 @@ use conformance::process::now;
 use conformance::table_peer::{FAMILIES, TablePeer};
 use conformance::wire;
 use std::fmt::Display;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 /// How long an eventual step is asked again.
@@ -34,7 +34,8 @@ const SETTLED_AFTER: usize = 20;
 const NOW_FROM_MS: u64 = 1_701_000_000_000;
 
 /// The files of rows, in the order in which they run.
-pub(crate) const FILES: &[&str] = &["topics.txt", "produce.txt", "consume.txt", "groups.txt", "transactions.txt"];
+pub(crate) const FILES: &[&str] =
+    &["topics.txt", "produce.txt", "consume.txt", "groups.txt", "transactions.txt", "shares.txt"];
 
 /// A command or check, and what is expected of it.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -66,6 +67,42 @@ pub(crate) struct Row {
     /// Clients (or `reader<writer`) that cannot do it, and why.
     pub(crate) limits: Vec<(String, String)>,
     pub(crate) steps: Vec<Step>,
+}
+
+/// The nodes that rows run on. Rows are written for one; on several, each topic has a replica on every node.
+#[derive(Clone, Debug)]
+pub(crate) struct Site {
+    /// The log dir of one of them.
+    pub(crate) data: PathBuf,
+    /// The nodes besides the one that a peer is given.
+    pub(crate) others: Vec<String>,
+}
+
+impl Site {
+    pub(crate) fn alone(data: &Path) -> Site {
+        Site { data: data.to_owned(), others: Vec::new() }
+    }
+
+    /// A command as it is meant here. A row that names a number of replicas names one that is too large.
+    fn command(&self, command: String) -> String {
+        let nodes = 1 + self.others.len();
+        match command.split_once(" replicas=") {
+            _ if nodes == 1 || !command.starts_with("create ") => command,
+            Some((before, _)) => format!("{before} replicas={}", nodes + 1),
+            None => format!("{command} replicas={nodes}"),
+        }
+    }
+
+    /// A line as one node would have caused it: a partition that is whole is one with a single replica.
+    fn line(&self, line: String) -> String {
+        let whole = format!(" replicas={0} isr={0}", 1 + self.others.len());
+        match line.split_once(" leader=") {
+            Some((partition, rest)) if !self.others.is_empty() && rest.ends_with(&whole) && !rest.starts_with('-') => {
+                format!("{partition} leader=1 replicas=1 isr=1")
+            }
+            _ => line,
+        }
+    }
 }
 
 /// The rows of a file.
@@ -144,17 +181,17 @@ impl Row {
     }
 
     /// All steps by one client; a failure names the step, what came and what was expected.
-    pub(crate) fn run(&self, peer: &mut TablePeer, data: &Path) -> Result<(), Fault> {
+    pub(crate) fn run(&self, peer: &mut TablePeer, site: &Site) -> Result<(), Fault> {
         let family = peer.family.to_owned();
         for step in &self.steps {
-            let said = self.answer(step, peer, &family, data)?;
+            let said = self.answer(step, peer, &family, site)?;
             ensure(said == step.expected, || difference(step, &said))?;
         }
         Ok(())
     }
 
     /// As [`Row::run`], but what comes is taken down as what is expected.
-    pub(crate) fn record(&mut self, peer: &mut TablePeer, data: &Path) -> Result<(), Fault> {
+    pub(crate) fn record(&mut self, peer: &mut TablePeer, site: &Site) -> Result<(), Fault> {
         let family = peer.family.to_owned();
         for at in 0..self.steps.len() {
             if self.steps[at].kind == Kind::Check {
@@ -164,7 +201,7 @@ impl Row {
             let mut same = 0;
             while same < if self.steps[at].kind == Kind::Eventual { SETTLED_AFTER } else { 1 } {
                 let once = Step { kind: Kind::Once, ..self.steps[at].clone() };
-                let said = self.answer(&once, peer, &family, data)?;
+                let said = self.answer(&once, peer, &family, site)?;
                 same = if said == self.steps[at].expected { same + 1 } else { 1 };
                 self.steps[at].expected = said;
             }
@@ -173,29 +210,29 @@ impl Row {
     }
 
     /// The digests of a shared row's topic that `writer` filled, asked of another client.
-    pub(crate) fn read_by(&self, reader: &mut TablePeer, writer: &str, data: &Path) -> Result<(), Fault> {
+    pub(crate) fn read_by(&self, reader: &mut TablePeer, writer: &str, site: &Site) -> Result<(), Fault> {
         for step in self.steps.iter().filter(|step| step.command.starts_with("digest ")) {
-            let said = self.answer(step, reader, writer, data)?;
+            let said = self.answer(step, reader, writer, site)?;
             ensure(said == step.expected, || difference(step, &said))?;
         }
         Ok(())
     }
 
-    fn answer(&self, step: &Step, peer: &mut TablePeer, family: &str, data: &Path) -> Result<Vec<String>, Fault> {
+    fn answer(&self, step: &Step, peer: &mut TablePeer, family: &str, site: &Site) -> Result<Vec<String>, Fault> {
         let topic = self.topic(family);
         let group = format!("{topic}-group");
-        let command = step.command.replace("$t", &topic).replace("$g", &group);
+        let command = site.command(step.command.replace("$t", &topic).replace("$g", &group));
         let until = now() + EVENTUAL_DEADLINE;
         loop {
             let said = match step.kind {
-                Kind::Check => check(&command, data).map(|()| Vec::new())?,
+                Kind::Check => check(&command, &site.data).map(|()| Vec::new())?,
                 _ => peer.ask(&command)?,
             };
             if said == ["created"] {
-                await_leaders(&command, &peer.address)?;
+                await_leaders(&command, [&peer.address].into_iter().chain(&site.others))?;
             }
-            let said: Vec<String> =
-                said.iter().map(|line| timeless(&line.replace(&group, "$g").replace(&topic, "$t"))).collect();
+            let nameless = said.iter().map(|line| line.replace(&group, "$g").replace(&topic, "$t"));
+            let said: Vec<String> = nameless.map(|line| site.line(timeless(&line))).collect();
             if step.kind != Kind::Eventual || said == step.expected || now() > until {
                 return Ok(said);
             }
@@ -205,13 +242,16 @@ impl Row {
 
 /// A new topic's partitions come up one after the other. Kafka takes a second batch of an idempotent producer where the
 /// first one came too early, and then refuses the first one for ever: so a topic is used when all of it is there.
-pub(crate) fn await_leaders(create: &str, address: &str) -> Result<(), Fault> {
+pub(crate) fn await_leaders<'a>(create: &str, nodes: impl IntoIterator<Item = &'a String>) -> Result<(), Fault> {
     let until = now() + EVENTUAL_DEADLINE;
     let mut words = create.split(' ').skip(1);
     let (topic, count) = (words.next().unwrap_or_default(), words.next().and_then(|count| count.parse().ok()));
-    let mut stream = wire::connect(address)?;
+    let mut streams = nodes.into_iter().map(|node| wire::connect(node)).collect::<Result<Vec<_>, _>>()?;
     for partition in 0..count.unwrap_or(0) {
-        while !wire::leads(&mut stream, topic, partition)? {
+        for at in (0..streams.len()).cycle() {
+            if wire::leads(&mut streams[at], topic, partition)? {
+                break;
+            }
             ensure(now() < until, || format!("{topic}-{partition} has no leader"))?;
         }
     }

@@ -25,13 +25,8 @@ pub(super) fn reads_by_rack(scene: &Scene<'_>) -> Result<(), Fault> {
         Ok(plan.with("thalweg.metrics.listen", metrics))
     };
     let plans: Result<Vec<Plan>, Fault> = watched.iter().enumerate().map(plan).collect();
-    let plans = Plan::together(plans?);
-    plans.iter().try_for_each(|plan| plan.format(scene, &[]))?;
-    let running: Result<Vec<Running>, Fault> = plans.iter().map(|plan| plan.launch(scene)).collect();
-    let running = running?;
-    let addresses: Result<Vec<String>, Fault> =
-        plans.iter().zip(&running).map(|(plan, running)| plan.await_ready(running)).collect();
-    let cli = Cli { program, address: addresses?.join(",") };
+    let (plans, running) = Plan::start_together(plans?, scene)?;
+    let cli = Cli { program, address: plans.iter().map(Plan::address).collect::<Vec<_>>().join(",") };
     cli.text(&["topic", "create", "rides", "--partitions", "1", "--replication-factor", "3"])?;
     let lines = scene.path("lines.txt");
     std::fs::write(&lines, "a ride\n".repeat(RECORDS)).during(lines.display())?;

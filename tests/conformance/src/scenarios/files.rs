@@ -143,7 +143,7 @@ fn written(scene: &Scene<'_>, kind: Kind) -> Result<Files, Fault> {
         let refused = said.iter().any(|line| line.starts_with("error ") || line.starts_with("failed "));
         ensure(!refused, || format!("`{command}` on {kind:?}: {said:?}"))?;
         if said == ["created"] {
-            crate::table::await_leaders(command, &node.address)?;
+            crate::table::await_leaders(command, [&node.address])?;
         }
     }
     drop(java);

@@ -8,7 +8,7 @@ use conformance::java::Java;
 use conformance::node::{Kind, Plan};
 use conformance::rig::Scene;
 
-fn contains(text: &str, parts: &[&str]) -> Result<(), Fault> {
+pub(super) fn contains(text: &str, parts: &[&str]) -> Result<(), Fault> {
     parts.iter().try_for_each(|part| ensure(text.contains(part), || format!("no `{part}` in:\n{text}")))
 }
 
@@ -218,7 +218,7 @@ fn tool_on(scene: &Scene<'_>, at: &str, flavour: &'static str, kind: [&str; 2]) 
     scene.java(|java| resets(java, at))
 }
 
-fn words(line: &str) -> Vec<&str> {
+pub(super) fn words(line: &str) -> Vec<&str> {
     line.split_whitespace().collect()
 }
 

@@ -145,7 +145,7 @@ fn asked(java: &mut TablePeer, commands: &[&str]) -> Result<Vec<String>, Fault> 
         let refused = said.iter().any(|line| line.starts_with("error ") || line.starts_with("failed "));
         ensure(!refused, || format!("`{command}`: {said:?}"))?;
         if said == ["created"] {
-            crate::table::await_leaders(command, &java.address)?;
+            crate::table::await_leaders(command, [&java.address])?;
         }
         all.extend(said);
     }

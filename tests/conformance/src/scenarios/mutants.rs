@@ -64,7 +64,7 @@ impl Broken {
         let count = peers.len();
         // All at once: they wait for brokers, and for retries that a broken one costs them.
         let done = std::thread::scope(|scope| {
-            let run = |peer: &mut TablePeer| (peer.family, row.run(peer, &self.data));
+            let run = |peer: &mut TablePeer| (peer.family, row.run(peer, &crate::table::Site::alone(&self.data)));
             let threads: Vec<_> = peers.into_iter().map(|peer| scope.spawn(move || run(peer))).collect();
             threads.into_iter().filter_map(|thread| thread.join().ok()).collect::<Vec<_>>()
         });

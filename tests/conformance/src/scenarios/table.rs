@@ -4,14 +4,14 @@
 //! With Kafka in our node's place and `THALWEG_CONFORMANCE_RECORD` set, what Kafka answers its Java client becomes the
 //! expectation.
 
-use crate::table::{FILES, Row, parse, written};
+use crate::table::{FILES, Row, Site, parse, written};
 use conformance::fault::{During, Fault, ensure, fail};
 use conformance::node::{Kind, Node, Plan};
-use conformance::process::now;
+use conformance::process::{Running, now};
 use conformance::rig::{Scene, workspace};
 use conformance::table_peer::{FAMILIES, FURTHER, TablePeer};
 use conformance::wire;
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
 /// The result of a row for one client.
 pub(crate) enum Outcome {
@@ -29,12 +29,42 @@ pub(crate) enum Outcome {
 pub(crate) type Outcomes = Vec<(String, &'static str, Outcome)>;
 
 pub(super) fn every_row(scene: &Scene<'_>) -> Result<(), Fault> {
+    if let Ok(nodes) = std::env::var("THALWEG_CONFORMANCE_NODES") {
+        return on_a_cluster(
+            scene,
+            nodes.parse().map_err(|_| Fault::Failed(format!("{nodes} is no number of nodes")))?,
+        );
+    }
     let plan = plan(scene.plan()?);
     let node = plan.start(scene)?;
     if std::env::var_os("THALWEG_CONFORMANCE_RECORD").is_some() {
         return record(scene, &plan, &node);
     }
-    let outcomes = outcomes(scene, &plan, &node)?;
+    let outcomes = outcomes(scene, plan.kind, &node.address, &Site::alone(&plan.data))?;
+    judge(scene, &outcomes)?;
+    let everyone = FAMILIES.iter().chain(FURTHER).all(|family| outcomes.iter().any(|(_, of, _)| of == family));
+    if everyone && plan.kind == Kind::Thalweg {
+        crate::diff::check_page(&rows()?, &outcomes)?;
+    }
+    node.stop()
+}
+
+/// Every topic, the internal ones too, has a replica on each node, and a majority must be in sync.
+fn on_a_cluster(scene: &Scene<'_>, nodes: usize) -> Result<(), Fault> {
+    let replicated = |plan: Plan| {
+        let topics = ["offsets.topic", "transaction.state.log", "share.coordinator.state.topic"];
+        let plan = plan.with("min.insync.replicas", &(nodes / 2 + 1).to_string());
+        topics.iter().fold(plan, |plan, topic| plan.with(&format!("{topic}.replication.factor"), &nodes.to_string()))
+    };
+    let plans: Result<Vec<Plan>, Fault> = (0..nodes).map(|_| scene.plan().map(plan).map(replicated)).collect();
+    let (plans, running) = Plan::start_together(plans?, scene)?;
+    let [first, others @ ..] = &plans[..] else { return fail("a cluster has at least one node") };
+    let site = Site { data: first.data.clone(), others: others.iter().map(Plan::address).collect() };
+    judge(scene, &outcomes(scene, first.kind, &first.address(), &site)?)?;
+    running.into_iter().try_for_each(Running::kill)
+}
+
+fn judge(scene: &Scene<'_>, outcomes: &Outcomes) -> Result<(), Fault> {
     let count = |wanted: fn(&Outcome) -> bool| outcomes.iter().filter(|(_, _, outcome)| wanted(outcome)).count();
     scene.figure(&format!(
         "{} rows by clients as expected, {} beyond a client, {} of an API that is not served",
@@ -49,12 +79,7 @@ pub(super) fn every_row(scene: &Scene<'_>) -> Result<(), Fault> {
             _ => None,
         })
         .collect();
-    ensure(failed.is_empty(), || format!("{} rows differ:\n    {}", failed.len(), failed.join("\n    ")))?;
-    let everyone = FAMILIES.iter().chain(FURTHER).all(|family| outcomes.iter().any(|(_, of, _)| of == family));
-    if everyone && plan.kind == Kind::Thalweg {
-        crate::diff::check_page(&rows()?, &outcomes)?;
-    }
-    node.stop()
+    ensure(failed.is_empty(), || format!("{} rows differ:\n    {}", failed.len(), failed.join("\n    ")))
 }
 
 /// Gives a node the configuration that the rows expect.
@@ -66,28 +91,32 @@ pub(crate) fn plan(plan: Plan) -> Plan {
         .with("transaction.abort.timed.out.transaction.cleanup.interval.ms", "100")
         .with("group.consumer.min.heartbeat.interval.ms", "500")
         .with("group.consumer.heartbeat.interval.ms", "500")
+        .with("group.share.min.heartbeat.interval.ms", "200")
+        .with("group.share.heartbeat.interval.ms", "200")
+        .with("group.share.assignment.interval.ms", "0")
+        .with("group.share.min.record.lock.duration.ms", "1000")
+        .with("share.coordinator.state.topic.num.partitions", "1")
 }
 
 /// Every row by every client that can be had, and then every shared row by every other one.
-pub(crate) fn outcomes(scene: &Scene<'_>, plan: &Plan, node: &Node) -> Result<Outcomes, Fault> {
+pub(crate) fn outcomes(scene: &Scene<'_>, kind: Kind, address: &str, site: &Site) -> Result<Outcomes, Fault> {
     let rows = rows()?;
-    let served: Vec<i16> =
-        wire::api_versions(&mut wire::connect(&node.address)?)?.iter().map(|(key, _, _)| *key).collect();
-    let folder = scene.path(&format!("{:?}", plan.kind));
+    let served: Vec<i16> = wire::api_versions(&mut wire::connect(address)?)?.iter().map(|(key, _, _)| *key).collect();
+    let folder = scene.path(&format!("{kind:?}"));
     std::fs::create_dir_all(&folder).during(folder.display())?;
     let mut peers = Vec::new();
     for family in FAMILIES.iter().chain(FURTHER) {
-        peers.extend(scene.peer(family, TablePeer::start(family, &node.address, &[], &folder))?);
+        peers.extend(scene.peer(family, TablePeer::start(family, address, &[], &folder))?);
     }
     ensure(!peers.is_empty(), || "no client can be had".to_owned())?;
     let writers: Vec<&'static str> = peers.iter().map(|peer| peer.family).collect();
     let mut outcomes = at_once(&mut peers, |peer| {
         let mine = rows.iter().filter(|row| row.is_for(peer.family));
-        mine.map(|row| (row.name.clone(), peer.family, outcome(row, peer, &served, &plan.data))).collect()
+        mine.map(|row| (row.name.clone(), peer.family, outcome(row, peer, &served, site))).collect()
     })?;
     outcomes.extend(at_once(&mut peers, |peer| {
         let shared = rows.iter().filter(|row| row.shared && row.is_for(peer.family));
-        shared.flat_map(|row| read_of_others(row, peer, &writers, &plan.data)).collect()
+        shared.flat_map(|row| read_of_others(row, peer, &writers, site)).collect()
     })?);
     Ok(outcomes)
 }
@@ -106,14 +135,14 @@ fn at_once(peers: &mut [TablePeer], work: impl Fn(&mut TablePeer) -> Outcomes + 
     Ok(all)
 }
 
-fn outcome(row: &Row, peer: &mut TablePeer, served: &[i16], data: &Path) -> Outcome {
+fn outcome(row: &Row, peer: &mut TablePeer, served: &[i16], site: &Site) -> Outcome {
     if row.needs.is_some_and(|key| !served.contains(&key)) {
         return Outcome::NotServed;
     }
     let started = now();
     let outcome = match row.limit(peer.family) {
         Some(why) => Outcome::Limited(why.to_owned()),
-        None => of(row.run(peer, data)),
+        None => of(row.run(peer, site)),
     };
     if std::env::var_os("THALWEG_CONFORMANCE_VERBOSE").is_some() {
         let took = (now() - started).as_millis();
@@ -133,14 +162,14 @@ fn of(ran: Result<(), Fault>) -> Outcome {
     }
 }
 
-fn read_of_others(row: &Row, reader: &mut TablePeer, writers: &[&'static str], data: &Path) -> Outcomes {
+fn read_of_others(row: &Row, reader: &mut TablePeer, writers: &[&'static str], site: &Site) -> Outcomes {
     let mut outcomes = Outcomes::new();
     let family = reader.family;
     let wrote = |writer: &&&str| **writer != family && row.is_for(writer) && row.limit(writer).is_none();
     for writer in writers.iter().filter(wrote) {
         let outcome = match row.limit(&format!("{family}<{writer}")) {
             Some(why) => Outcome::Limited(why.to_owned()),
-            None => of(row.read_by(reader, writer, data)),
+            None => of(row.read_by(reader, writer, site)),
         };
         outcomes.push((format!("{} written by {writer}", row.name), family, outcome));
     }
@@ -169,7 +198,7 @@ fn record(scene: &Scene<'_>, plan: &Plan, node: &Node) -> Result<(), Fault> {
     for file in FILES {
         let path = folder().join(file);
         let mut rows = parse(&std::fs::read_to_string(&path).during(path.display())?).during(file)?;
-        rows.iter_mut().try_for_each(|row| row.record(&mut java, &plan.data).during(row.name.clone()))?;
+        rows.iter_mut().try_for_each(|row| row.record(&mut java, &Site::alone(&plan.data)).during(row.name.clone()))?;
         std::fs::write(&path, written(&rows)).during(path.display())?;
     }
     Ok(())

@@ -2,6 +2,7 @@
 //! requests and cuts uploads in half.
 
 use super::commands::{Cli, program};
+use crate::clients::java_console;
 use conformance::fault::{During, Fault, ensure};
 use conformance::node::Kind;
 use conformance::peers;
@@ -134,6 +135,10 @@ fn work(scene: &Scene<'_>, store: &[String], objects: &dyn Fn() -> Result<usize,
         })
     };
     same(&read(RECORDS)?, RECORDS)?;
+    same(&String::from_utf8_lossy(&java_console(scene, &cli.address, TOPIC, RECORDS)?), RECORDS).during("Java")?;
+    let mut kcat = Command::new(peers::kcat()?);
+    kcat.args(["-b", &cli.address, "-t", TOPIC, "-C", "-e", "-q", "-o", "beginning"]);
+    same(&run(&mut kcat, CLIENT_DEADLINE)?.text(), RECORDS).during("librdkafka")?;
     cli.text(&["topic", "delete", TOPIC])?;
     let deleted = cli.text(&["topic", "list", "--deleted"])?;
     ensure(deleted.contains(TOPIC), || format!("the deleted topics are {deleted}"))?;

@@ -205,7 +205,7 @@ func runOnMembers(ctx context.Context, command string, w []string) error {
 		answer, err := admin.DeleteGroups(ctx, w[0])
 		return done(err, answer.Error, "deleted")
 	default:
-		words.Say("unsupported")
+		return runOnShares(ctx, command, w)
 	}
 	return nil
 }

@@ -1,0 +1,89 @@
+//! Kafka's console share consumer and its tool for share groups. What is expected here is what Kafka 4.4.0 does:
+//! the scenario passes with `THALWEG_CONFORMANCE_TARGET=kafka`.
+
+use super::group_tools::{contains, words};
+use super::table;
+use conformance::fault::{Fault, ensure};
+use conformance::java::Java;
+use conformance::process::until;
+use conformance::rig::Scene;
+use conformance::table_peer::TablePeer;
+use std::time::Duration;
+
+/// A tool is asked again for so long.
+const DEADLINE: Duration = Duration::from_secs(60);
+const TOOL: &str = "org.apache.kafka.tools.consumer.group.ShareGroupCommand";
+const CONSOLE: &str = "org.apache.kafka.tools.consumer.ConsoleShareConsumer";
+
+pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
+    let node = table::plan(scene.plan()?).start(scene)?;
+    let mut peer = TablePeer::start("librdkafka", &node.address, &[], &scene.folder)?;
+    let mut order = |command: &str, answer: &str| {
+        let said = peer.ask(command)?;
+        ensure(said == [answer], || format!("`{command}`: {said:?}"))
+    };
+    order("create jobs 1", "created")?;
+    order("rules workers share.auto.offset.reset=earliest", "altered")?;
+    order("batch jobs 3 job", "filled 3")?;
+    scene.java(|java| {
+        let mut tools = Tools { java, address: &node.address };
+        tools.consume(&["--release"], "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job")?;
+        tools.await_row(&["--describe", "--group", "workers", "--state"], &["Empty", "0"])?;
+        tools.reset(&["--to-earliest"], "0")?;
+        tools.await_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "3"])?;
+        // A reset forgets how often records were delivered.
+        tools.consume(&[], "Offset:0 Delivery:1 job Offset:1 Delivery:1 job Offset:2 Delivery:1 job")?;
+        // The start offset that is stored is one write late, and the lag is not.
+        tools.await_row(&["--describe", "--group", "workers"], &["workers", "jobs", "0", "0", "0"])?;
+        order("share one workers jobs", "joined")?;
+        tools.await_row(&["--list", "--state"], &["workers", "Stable"])?;
+        tools.await_row(&["--describe", "--group", "workers", "--members"], &["rdkafka", "1", "jobs:0"])?;
+        contains(&tools.said(&["--delete", "--group", "workers"])?, &["not EMPTY"])?;
+        order("part one", "left")?;
+        tools.await_row(&["--list", "--state"], &["workers", "Empty"])?;
+        tools.reset(&["--to-latest"], "3")?;
+        tools.reset(&["--to-datetime", "2023-11-14T22:13:22.000+00:00"], "0")?;
+        tools.await_row(&["--delete-offsets", "--group", "workers", "--topic", "jobs"], &["jobs", "Successful"])?;
+        contains(&tools.said(&["--describe", "--group", "workers"])?, &["has no offset information"])?;
+        contains(&tools.said(&["--delete", "--group", "workers"])?, &["was successful"])?;
+        let left = tools.said(&["--list"])?;
+        ensure(!left.contains("workers"), || format!("a deleted group is listed: {left}"))
+    })?;
+    node.stop()
+}
+
+struct Tools<'a> {
+    java: &'a mut Java,
+    address: &'a str,
+}
+
+impl Tools<'_> {
+    /// All that the tool prints, whether it succeeds or not.
+    fn said(&mut self, args: &[&str]) -> Result<String, Fault> {
+        let answer = self.java.tool_any(TOOL, None, &[&["--bootstrap-server", self.address], args].concat())?;
+        Ok(answer.stdout + &answer.stderr)
+    }
+
+    /// Asks until a line ends with these words.
+    fn await_row(&mut self, args: &[&str], row: &[&str]) -> Result<(), Fault> {
+        let last = std::cell::RefCell::new(String::new());
+        let missing = || format!("{args:?} prints no {row:?}:\n{}", last.borrow());
+        until(DEADLINE, missing, || {
+            last.replace(self.said(args)?);
+            Ok(last.borrow().lines().any(|line| words(line).ends_with(row)).then_some(()))
+        })
+    }
+
+    fn reset(&mut self, how: &[&str], offset: &str) -> Result<(), Fault> {
+        let args = [&["--reset-offsets", "--group", "workers", "--topic", "jobs", "--execute"], how].concat();
+        self.await_row(&args, &["workers", "jobs", "0", offset])
+    }
+
+    /// Reads three records with the console consumer.
+    fn consume(&mut self, further: &[&str], expected: &str) -> Result<(), Fault> {
+        let what = ["--bootstrap-server", self.address, "--group", "workers", "--topic", "jobs", "--max-messages", "3"];
+        let how = ["--formatter-property", "print.offset=true", "--formatter-property", "print.delivery=true"];
+        let read = self.java.tool(CONSOLE, &[&what[..], &how, &["--timeout-ms", "30000"], further].concat())?;
+        ensure(words(&read) == words(expected), || format!("the console consumer printed:\n{read}"))
+    }
+}
