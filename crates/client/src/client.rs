@@ -224,6 +224,7 @@ impl Client {
         };
         let mut connecting = pin!(Channel::connect(&address, self.inner.options.channel.clone()));
         let connected = tokio::select! {
+            biased;
             connected = &mut connecting => connected,
             () = tokio::time::sleep(TELL_AFTER), if !was_reached => {
                 tracing::warn!("{}", advertised(format!("no answer for {} s", TELL_AFTER.as_secs())));

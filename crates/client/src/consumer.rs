@@ -282,6 +282,7 @@ impl Consumer {
             }
             let wake = self.next_retry();
             let fetched = tokio::select! {
+                biased;
                 Some(fetched) = self.in_flight.join_next(), if !self.in_flight.is_empty() => fetched,
                 () = tokio::time::sleep_until(wake) => continue,
             };

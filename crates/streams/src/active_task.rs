@@ -11,6 +11,11 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use topology::{Fault, GlobalStores, Headers, Incoming, PartitionGroup, Task, Topology, Undecodable};
 
+/// A record of the input: its topic by its place in [`Topology::topics`], its partition and its offset.
+pub(crate) type Position = (usize, i32, i64);
+/// Records whose processing has failed, each with the reason.
+pub(crate) type GivenUp = BTreeMap<Position, String>;
+
 /// A record that was read and waits: key and value stand one after the other.
 struct Waiting {
     offset: i64,
@@ -42,11 +47,11 @@ impl Waiting {
         }
     }
 
-    fn into_dead_letter(self, topic: String, partition: i32, why: String) -> DeadLetter {
+    fn into_dead_letter(self, topic: String, partition: i32, why: String, is_unreadable: bool) -> DeadLetter {
         let Incoming { key, value, .. } = self.incoming(self.timestamp);
         let (key, value) = (key.map(<[u8]>::to_vec), value.map(<[u8]>::to_vec));
         let (offset, timestamp_ms) = (self.offset, self.timestamp.0);
-        DeadLetter { topic, partition, offset, timestamp_ms, key, value, headers: self.headers, why }
+        DeadLetter { is_unreadable, topic, partition, offset, timestamp_ms, key, value, headers: self.headers, why }
     }
 
     fn incoming(&self, timestamp: Timestamp) -> Incoming<'_> {
@@ -112,15 +117,17 @@ pub(crate) struct ActiveTask {
     pub(crate) sent: BTreeMap<usize, Delivery>,
     /// Whether it has worked since the last commit.
     pub(crate) is_dirty: bool,
-    /// Records that could not be read since they were last sent away.
+    /// Records that could not be read or processed since they were last sent away.
     pub(crate) dead: Vec<DeadLetter>,
+    /// The record that it has taken last.
+    pub(crate) last: Option<Position>,
 }
 
 impl ActiveTask {
     pub(crate) fn new(id: TaskId, task: Task, inputs: Vec<Input>) -> ActiveTask {
         let changelogs = task.changelogs().collect();
         let (queue, sent) = (PartitionGroup::default(), BTreeMap::new());
-        ActiveTask { id, task, inputs, queue, changelogs, sent, is_dirty: false, dead: Vec::new() }
+        ActiveTask { id, task, inputs, queue, changelogs, sent, is_dirty: false, dead: Vec::new(), last: None }
     }
 
     /// Queues records of one of its topics.
@@ -161,22 +168,25 @@ impl ActiveTask {
         globals: &GlobalStores,
         now: Timestamp,
         limit: usize,
+        given_up: &GivenUp,
     ) -> Result<usize, Error> {
         let mut count = 0;
         while count < limit && self.is_ready() {
             let Some((topic, timestamp, record)) = self.queue.take_next() else { break };
             let (offset, bytes) = (record.offset, record.bytes.len());
-            let outcome = match &record.timeless {
-                Some(why) => Err(Fault::Record(Undecodable::clone(why))),
-                None => self.task.process(globals, topic, record.incoming(timestamp), now),
+            let failure = given_up.get(self.last.insert((topic, self.id.partition, offset)));
+            let why = match (failure, &record.timeless) {
+                (Some(why), _) => Some(why.clone()),
+                (None, Some(why)) => Some(why.to_string()),
+                (None, None) => match self.task.process(globals, topic, record.incoming(timestamp), now) {
+                    Ok(()) => None,
+                    Err(Fault::Record(why)) => Some(why.to_string()),
+                    Err(fault) => return Err(self.failed(fault)),
+                },
             };
-            match outcome {
-                Ok(()) => {}
-                Err(Fault::Record(why)) => {
-                    let (topic, why) = (topology.topics()[topic].to_string(), why.to_string());
-                    self.dead.push(record.into_dead_letter(topic, self.id.partition, why));
-                }
-                Err(fault) => return Err(self.failed(fault)),
+            if let Some(why) = why {
+                let topic = topology.topics()[topic].to_string();
+                self.dead.push(record.into_dead_letter(topic, self.id.partition, why, failure.is_none()));
             }
             let input = self.inputs.iter_mut().find(|input| input.topic == topic).expect("its records were queued");
             (input.next, input.waiting) = (offset + 1, input.waiting - 1);
@@ -185,6 +195,12 @@ impl ActiveTask {
         }
         self.is_dirty |= count > 0;
         Ok(count)
+    }
+
+    /// Whether it has yet to work on this record.
+    pub(crate) fn has_ahead(&self, (topic, partition, offset): Position) -> bool {
+        let is_before = |input: &Input| input.topic == topic && input.committable() <= offset;
+        self.id.partition == partition && self.inputs.iter().any(is_before)
     }
 
     pub(crate) fn failed(&self, fault: Fault) -> Error {

@@ -6,6 +6,7 @@ use crate::handle::Handle;
 use crate::layout::Layout;
 use crate::options::{GroupProtocol, Options, StateOn};
 use crate::patterns::Patterns;
+use crate::questions::Questions;
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
 use crate::threads::{on_own_threads, on_this_thread};
@@ -106,6 +107,7 @@ impl App {
             let (running, stopping) = (shared.topology.clone(), watch::Sender::new(false));
             let mut work = pin!(run(shared, stopping.clone()));
             let is_last = tokio::select! {
+                biased;
                 end = &mut work => return end,
                 () = &mut stop => true,
                 () = patterns.changed(&running) => false,
@@ -139,6 +141,7 @@ impl App {
             options: options.clone(),
             stores: state.stores.clone(),
             running: Mutex::default(),
+            questions: options.answers_questions.then(Questions::new),
             counters: self.handle.counters.clone(),
             is_paused: self.handle.is_paused(),
             folder: state.folder.clone(),

@@ -1,17 +1,16 @@
-//! Records that cannot be read. By default they go to a topic of their own with the reason in their headers, and the
-//! application goes on.
+//! Records that cannot be read or processed. They may go to a topic of their own with the reason in their headers,
+//! while the application goes on.
 //!
 //! The headers are those of Kafka Streams (KIP-1034).
 
 use crate::error::Error;
-use base::ErrorCode;
-use client::{Admin, NewTopic, Producer, ToSend};
+use client::{Producer, ToSend};
 use record::Header;
 use topology::Headers;
 
-/// The fate of a record that cannot be read.
+/// What becomes of a record that cannot be read or processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Unreadable {
+pub enum Fate {
     /// It goes to this topic (`errors.dead.letter.queue.topic.name`), which is made with the first one. `None` is the
     /// application's id with `-dead`.
     DeadLetter(Option<String>),
@@ -21,22 +20,17 @@ pub enum Unreadable {
     Stop,
 }
 
-impl Default for Unreadable {
-    fn default() -> Self {
-        Unreadable::DeadLetter(None)
-    }
-}
-
-impl Unreadable {
+impl Fate {
     /// The topic that such records go to, if there is one.
     pub(crate) fn topic(&self, application: &str) -> Option<String> {
-        let Unreadable::DeadLetter(name) = self else { return None };
+        let Fate::DeadLetter(name) = self else { return None };
         Some(name.clone().unwrap_or_else(|| format!("{application}-dead")))
     }
 }
 
-/// A record that could not be read, from where and why.
+/// A record that could not be read or processed, from where and why.
 pub(crate) struct DeadLetter {
+    pub(crate) is_unreadable: bool,
     pub(crate) topic: String,
     pub(crate) partition: i32,
     pub(crate) offset: i64,
@@ -64,14 +58,5 @@ impl DeadLetter {
         let letter = ToSend { partition: None, key, value, headers: &headers, timestamp_ms: self.timestamp_ms.max(0) };
         producer.send(topic, &letter).await?;
         Ok(())
-    }
-}
-
-/// Makes the topic of dead letters unless it is there.
-pub(crate) async fn make_topic(admin: &Admin, name: &str, replication_factor: Option<i16>) -> Result<(), Error> {
-    let topic = NewTopic { name: name.to_owned(), partitions: Some(1), replication_factor, ..NewTopic::default() };
-    match admin.create_topic(&topic, false).await {
-        Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error.into()),
-        _ => Ok(()),
     }
 }

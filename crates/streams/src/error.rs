@@ -33,6 +33,14 @@ pub enum Error {
         /// The reason.
         fault: Fault,
     },
+    /// An operator has panicked, and the application could not get past the record.
+    #[error("task {task}: an operator has panicked: {message}")]
+    Panic {
+        /// The task.
+        task: TaskId,
+        /// The panic's message.
+        message: String,
+    },
     /// Another process has the rows that were asked for, or none has yet.
     #[error("task {task} runs in another process, or is being moved")]
     Elsewhere {
@@ -48,6 +56,18 @@ pub enum Error {
 }
 
 impl Error {
+    /// Whether the application may get past it by leaving out one record.
+    pub(crate) fn is_caused_by_a_record(&self) -> bool {
+        use ErrorCode::{InvalidRecord, InvalidTimestamp, MessageTooLarge, RecordListTooLarge};
+        match self {
+            Error::Panic { .. } | Error::Task { fault: Fault::Result(_), .. } => true,
+            Error::Client(error) => {
+                matches!(error.code(), Some(InvalidRecord | InvalidTimestamp | MessageTooLarge | RecordListTooLarge))
+            }
+            _ => false,
+        }
+    }
+
     /// Whether the application goes on after it from its last commit: others took its place, a transaction ended
     /// without it, or a broker did not answer in time.
     pub(crate) fn is_passing(&self) -> bool {

@@ -3,12 +3,17 @@
 use crate::error::Error;
 use crate::layout::TaskId;
 use crate::metrics::{Counters, Metrics};
+use crate::questions::Question;
 use crate::worker::Shared;
 use client::partition_for_key;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
+use tokio::time::{Duration, Instant};
 use topology::Datum;
+
+/// A question without an answer is repeated after this time: its task may have been on its way to another instance.
+const ASK_AGAIN: Duration = Duration::from_secs(1);
 
 /// An application while it runs. Cheap to clone.
 #[derive(Clone)]
@@ -78,22 +83,59 @@ impl Handle {
     /// [`Error::Elsewhere`] when another process has the key, or none has taken it over yet. Also when there is no such
     /// store of rows by key, or the row is of another type.
     pub fn get<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
-        let shared = self.shared().ok_or_else(|| Error::State("the application does not run".to_owned()))?;
-        let mut bytes = Vec::new();
-        key.encode(&mut bytes);
+        let shared = self.running()?;
+        let bytes = encoded(key);
         let row = match shared.globals.read(store, &bytes) {
-            Some(row) => row,
+            Some(row) => shared.stores.check().map(|()| row)?,
             None => read_of_task(&shared, store, &bytes)?,
         };
-        shared.stores.check()?;
-        // Rows stand after their time.
-        let value = row.as_ref().and_then(|row| row.get(8..)).map(V::decode).transpose();
-        value.map_err(|why| Error::Invalid(format!("the row in {store} is of another type: {why}")))
+        decoded(store, row)
+    }
+
+    /// As [`Handle::get`], for any key: the instance that has it is asked through the cluster. All instances need
+    /// [`crate::Options::answers_questions`].
+    ///
+    /// # Errors
+    /// [`Error::Elsewhere`] when no instance has answered within the client's `api_timeout`. Also as [`Handle::get`].
+    pub async fn ask<K: Datum, V: Datum>(&self, store: &str, key: &K) -> Result<Option<V>, Error> {
+        let until = Instant::now() + self.running()?.options.client.api_timeout;
+        loop {
+            match self.get(store, key) {
+                Err(Error::Elsewhere { .. }) if Instant::now() < until => {}
+                known => return known,
+            }
+            let sender = self.running()?.questions.as_ref().map(|questions| questions.sender.clone());
+            let off = || Error::Invalid("to ask other instances, all of them need store.questions.enable=true".into());
+            let (sender, (answer, answered)) = (sender.ok_or_else(off)?, oneshot::channel());
+            let question = Question { store: store.to_owned(), key: encoded(key), answer };
+            let again = Instant::now() + ASK_AGAIN;
+            let exchange = async { sender.send(question).await.ok().and(answered.await.ok()) };
+            match tokio::time::timeout_at(again, exchange).await {
+                Ok(Some(row)) => return decoded(store, row),
+                _ => tokio::time::sleep_until(again).await,
+            }
+        }
+    }
+
+    fn running(&self) -> Result<Arc<Shared>, Error> {
+        self.shared().ok_or_else(|| Error::State("the application does not run".to_owned()))
     }
 }
 
+fn encoded(key: &impl Datum) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    key.encode(&mut bytes);
+    bytes
+}
+
+fn decoded<V: Datum>(store: &str, row: Option<Vec<u8>>) -> Result<Option<V>, Error> {
+    // Rows stand after their time.
+    let value = row.as_ref().and_then(|row| row.get(8..)).map(V::decode).transpose();
+    value.map_err(|why| Error::Invalid(format!("the row in {store} is of another type: {why}")))
+}
+
 /// A committed row of the task that has this key.
-fn read_of_task(shared: &Shared, store: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
+pub(crate) fn read_of_task(shared: &Shared, store: &str, key: &[u8]) -> Result<Option<Vec<u8>>, Error> {
     let (subtopology, partitions) = shared
         .layout
         .find_store(store)
@@ -102,5 +144,6 @@ fn read_of_task(shared: &Shared, store: &str, key: &[u8]) -> Result<Option<Vec<u
     if !shared.running.lock().contains(&task) {
         return Err(Error::Elsewhere { task });
     }
-    Ok(shared.stores.read(task, store, key))
+    let row = shared.stores.read(task, store, key);
+    shared.stores.check().map(|()| row)
 }

@@ -6,6 +6,8 @@
 //! rest of that.
 //!
 //! The topology decides what is done, here is only how: nothing in this crate knows an operator.
+//!
+//! Every `select!` is `biased`, here and in the client, so that an application in the simulator follows from its seed.
 
 mod active_task;
 mod app;
@@ -22,6 +24,7 @@ mod metrics;
 mod offset_metadata;
 mod options;
 mod patterns;
+mod questions;
 mod reset;
 mod state_dir;
 mod stores;
@@ -32,7 +35,7 @@ mod topics;
 mod worker;
 
 pub use app::App;
-pub use dead_letters::Unreadable;
+pub use dead_letters::Fate;
 pub use error::Error;
 pub use handle::Handle;
 pub use home::Home;

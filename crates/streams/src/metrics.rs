@@ -14,6 +14,8 @@ pub struct Metrics {
     pub dropped: u64,
     /// Records that could not be read.
     pub unreadable: u64,
+    /// Records that were left out because their processing failed.
+    pub failed: u64,
     /// Commits that have succeeded (`commit-total`).
     pub commits: u64,
     /// How often a thread went back to its last commit after an error.
@@ -28,6 +30,7 @@ pub(crate) struct Counters {
     pub(crate) processed: Counter,
     pub(crate) dropped: Counter,
     pub(crate) unreadable: Counter,
+    pub(crate) failed: Counter,
     pub(crate) commits: Counter,
     pub(crate) recoveries: Counter,
     pub(crate) restored: Counter,
@@ -40,6 +43,7 @@ impl Counters {
             processed: self.processed.get(),
             dropped: self.dropped.get(),
             unreadable: self.unreadable.get(),
+            failed: self.failed.get(),
             commits: self.commits.get(),
             recoveries: self.recoveries.get(),
             restored: self.restored.get(),

@@ -1,6 +1,6 @@
 //! How an application runs, under the names that Kafka Streams gives the same things.
 
-use crate::dead_letters::Unreadable;
+use crate::dead_letters::Fate;
 use crate::error::Error;
 use crate::home::Home;
 use crate::memory::{self, Memory};
@@ -85,7 +85,12 @@ pub struct Options {
     /// on [`StateOn::Memory`] comes on top of it. The stores in a [`Home`] share the default with each other.
     pub memory_bytes_max: usize,
     /// The fate of a record that cannot be read (`deserialization.exception.handler`).
-    pub unreadable: Unreadable,
+    pub unreadable: Fate,
+    /// The fate of a record for which an operator panics, or whose result cannot be written
+    /// (`processing.exception.handler`, `production.exception.handler`). Nothing that it has changed stays.
+    pub failed: Fate,
+    /// `store.questions.enable`: whether instances answer each other's [`crate::Handle::ask`].
+    pub answers_questions: bool,
     /// `num.standby.replicas`: other processes that keep the state of each task up to date, to go on with it at once.
     pub standbys: usize,
     /// Of the connections.
@@ -110,7 +115,9 @@ impl Default for Options {
             session_timeout: SESSION_TIMEOUT,
             cache_entries_max: 10_000,
             memory_bytes_max: memory::DEFAULT_BYTES,
-            unreadable: Unreadable::default(),
+            unreadable: Fate::DeadLetter(None),
+            failed: Fate::Stop,
+            answers_questions: false,
             standbys: 0,
             client: ClientOptions::default(),
         }
@@ -231,14 +238,22 @@ impl Options {
             }
             "memory.max.bytes" => self.memory_bytes_max = value.parse().map_err(|_| wrong("a number of bytes"))?,
             "num.standby.replicas" => self.standbys = value.parse().map_err(|_| wrong("a number of replicas"))?,
-            "errors.dead.letter.queue.topic.name" => self.unreadable = Unreadable::DeadLetter(Some(value.to_owned())),
+            "errors.dead.letter.queue.topic.name" => self.unreadable = Fate::DeadLetter(Some(value.to_owned())),
             "deserialization.exception.handler" | "default.deserialization.exception.handler" => {
                 self.unreadable = match value.rsplit('.').next() {
-                    Some("LogAndFailExceptionHandler") => Unreadable::Stop,
-                    Some("LogAndContinueExceptionHandler") => Unreadable::Skip,
+                    Some("LogAndFailExceptionHandler") => Fate::Stop,
+                    Some("LogAndContinueExceptionHandler") => Fate::Skip,
                     _ => return Err(wrong("Kafka's LogAndFailExceptionHandler or LogAndContinueExceptionHandler")),
                 }
             }
+            "processing.exception.handler" => {
+                self.failed = match value.rsplit('.').next() {
+                    Some("LogAndFailProcessingExceptionHandler") => Fate::Stop,
+                    Some("LogAndContinueProcessingExceptionHandler") => Fate::Skip,
+                    _ => return Err(wrong("Kafka's LogAndFail- or LogAndContinueProcessingExceptionHandler")),
+                }
+            }
+            "store.questions.enable" => self.answers_questions = value.parse().map_err(|_| wrong("true or false"))?,
             // These are read together.
             _ if ["security.", "sasl.", "ssl."].iter().any(|prefix| name.starts_with(prefix)) => {}
             _ => match name.strip_prefix("topic.") {

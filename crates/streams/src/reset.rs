@@ -11,8 +11,13 @@ const WAITING_MAX: Duration = Duration::from_secs(10);
 const LOOK_PAUSE: Duration = Duration::from_millis(200);
 
 /// The ends of the names of topics that an application makes, here and in Kafka Streams.
-const SUFFIXES: [&str; 4] =
-    ["-changelog", "-repartition", "-subscription-registration-topic", "-subscription-response-topic"];
+const SUFFIXES: [&str; 5] = [
+    "-changelog",
+    "-repartition",
+    "-subscription-registration-topic",
+    "-subscription-response-topic",
+    crate::questions::SUFFIX,
+];
 
 /// The topics that an application has made.
 ///

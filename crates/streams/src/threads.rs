@@ -1,10 +1,11 @@
-//! Where the parts of an application run: its workers, and the reader of its global tables.
+//! Where the parts of an application run: its workers, the reader of its global tables, and its answers to other
+//! instances.
 //!
 //! When one of them cannot go on, all stop: its tasks would fail elsewhere, too.
 
 use crate::error::Error;
-use crate::globals;
 use crate::worker::{Shared, Worker, stopped};
+use crate::{globals, questions};
 use client::Client;
 use std::sync::Arc;
 use std::thread::JoinHandle;
@@ -13,13 +14,14 @@ use tokio::sync::{mpsc, watch};
 #[derive(Clone, Copy)]
 enum Part {
     Worker(usize),
-    Globals,
+    /// Global tables and questions, which wait most of the time.
+    Background,
 }
 
 /// Gives each part a thread with a runtime of its own, so that a long computation holds up nothing else.
 pub(crate) async fn on_own_threads(shared: Arc<Shared>, stopping: watch::Sender<bool>) -> Result<(), Error> {
     let workers = (0..shared.options.threads.max(1)).map(Part::Worker);
-    let parts: Vec<Part> = workers.chain((!shared.globals.is_empty()).then_some(Part::Globals)).collect();
+    let parts: Vec<Part> = workers.chain(has_background(&shared).then_some(Part::Background)).collect();
     let (ended, mut ends) = mpsc::channel(parts.len());
     let start = |part| start_thread(part, shared.clone(), stopping.subscribe(), ended.clone());
     let threads: Vec<JoinHandle<()>> = parts.into_iter().map(start).collect::<Result<_, _>>()?;
@@ -33,7 +35,7 @@ pub(crate) async fn on_own_threads(shared: Arc<Shared>, stopping: watch::Sender<
     outcome.and(if has_panicked { Err(Error::State("a thread has panicked".to_owned())) } else { Ok(()) })
 }
 
-/// Runs one worker, and the reader of global tables beside it.
+/// Runs one worker, and the background beside it.
 pub(crate) async fn on_this_thread(
     shared: Arc<Shared>,
     client: Client,
@@ -45,14 +47,14 @@ pub(crate) async fn on_this_thread(
         end
     };
     let follow = async {
-        if shared.globals.is_empty() {
+        if !has_background(&shared) {
             return Ok(());
         }
-        let end = Box::pin(follow_globals(&shared, client.clone(), stopping.subscribe())).await;
+        let end = Box::pin(background(&shared, client.clone(), stopping.subscribe())).await;
         stopping.send_replace(true);
         end
     };
-    let (worked, followed) = tokio::join!(work, follow);
+    let (worked, followed) = tokio::join!(biased; work, follow);
     worked.and(followed)
 }
 
@@ -66,7 +68,7 @@ fn start_thread(
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(failed)?;
     let name = match part {
         Part::Worker(number) => format!("streams-{number}"),
-        Part::Globals => "streams-global".to_owned(),
+        Part::Background => "streams-global".to_owned(),
     };
     let run = move || {
         let mut report = Report { ended, end: Err(Error::State("a thread has panicked".to_owned())) };
@@ -75,7 +77,7 @@ fn start_thread(
             let client = Client::connect(&shared.options.bootstrap, shared.options.client.clone()).await?;
             match part {
                 Part::Worker(number) => work(&shared, number, client, stop).await,
-                Part::Globals => follow_globals(&shared, client, stop).await,
+                Part::Background => background(&shared, client, stop).await,
             }
         });
     };
@@ -104,15 +106,28 @@ async fn work(
     mut stop: watch::Receiver<bool>,
 ) -> Result<(), Error> {
     let worker = tokio::select! {
+        biased;
         worker = Box::pin(Worker::new(shared.clone(), number, client)) => worker?,
         () = stopped(&mut stop) => return Ok(()),
     };
     worker.run(stop).await
 }
 
-async fn follow_globals(shared: &Shared, client: Client, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
+fn has_background(shared: &Shared) -> bool {
+    !shared.globals.is_empty() || shared.questions.is_some()
+}
+
+async fn background(shared: &Shared, client: Client, mut stop: watch::Receiver<bool>) -> Result<(), Error> {
+    let answer = async {
+        match &shared.questions {
+            Some(asked) => questions::serve(shared, asked, client.clone()).await,
+            None => std::future::pending().await,
+        }
+    };
     tokio::select! {
-        never = globals::follow(shared, client) => match never? {},
+        biased;
         () = stopped(&mut stop) => Ok(()),
+        never = globals::follow(shared, client.clone()), if !shared.globals.is_empty() => match never? {},
+        never = answer => match never {},
     }
 }

@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::layout::InternalTopic;
 use crate::options::Options;
 use base::{ErrorCode, Uuid};
-use client::{Admin, ClusterMetadata, NewTopic};
+use client::{Admin, Client, ClusterMetadata, NewTopic};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -46,13 +46,34 @@ async fn create(admin: &Admin, topic: &InternalTopic, options: &Options) -> Resu
         assignments: BTreeMap::new(),
         configs: topic.configs_with(&options.topic_configs),
     };
-    match admin.create_topic(&new, false).await {
+    create_once(admin, &new).await
+}
+
+/// Makes a topic with one partition unless it is there.
+pub(crate) async fn ensure_single(
+    client: &Client,
+    name: &str,
+    configs: &[(&str, &str)],
+    options: &Options,
+) -> Result<(), Error> {
+    let new = NewTopic {
+        name: name.to_owned(),
+        partitions: Some(1),
+        replication_factor: options.replication_factor,
+        assignments: BTreeMap::new(),
+        configs: configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect(),
+    };
+    create_once(&Admin::new(client.clone()), &new).await.map(drop)
+}
+
+async fn create_once(admin: &Admin, new: &NewTopic) -> Result<(Uuid, usize), Error> {
+    match admin.create_topic(new, false).await {
         Ok(_) => {}
         // Another instance was faster.
         Err(error) if error.code() == Some(ErrorCode::TopicAlreadyExists) => {}
         Err(error) => return Err(error.into()),
     }
     // `true` has a topic waited for that the broker has not heard of yet. It exists, so none is created by this.
-    let made = admin.client().refresh_topic(&topic.name, true).await?;
+    let made = admin.client().refresh_topic(&new.name, true).await?;
     Ok((made.id, made.partitions.len()))
 }

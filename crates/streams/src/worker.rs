@@ -5,6 +5,7 @@
 //! again. So every path goes through [`Worker::open`], which reads from the group and the changelogs how things stand.
 
 mod commit;
+mod failures;
 mod open;
 mod place;
 mod restore;
@@ -18,11 +19,13 @@ use crate::globals::Globals;
 use crate::layout::{Layout, TaskId};
 use crate::metrics::Counters;
 use crate::options::Options;
+use crate::questions::Questions;
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
 use crate::time;
 use base::Uuid;
 use client::{Client, Consumer, ConsumerOptions, OutOfRange, PartitionRecords, Producer, Start};
+use failures::Failures;
 use parking_lot::Mutex;
 use place::Place;
 use standbys::Standbys;
@@ -62,6 +65,8 @@ pub(crate) struct Shared {
     pub(crate) internal: BTreeMap<Arc<str>, Uuid>,
     /// The tasks whose state is up to date in this process.
     pub(crate) running: Mutex<BTreeSet<TaskId>>,
+    /// There if instances answer each other.
+    pub(crate) questions: Option<Questions>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) is_paused: watch::Receiver<bool>,
     /// Names this process, also after a restart.
@@ -111,8 +116,9 @@ pub(crate) struct Worker {
     is_open: bool,
     /// Whether an error has left the producer where nothing can follow.
     is_interrupted: bool,
-    /// Whether the topic for records that cannot be read is there.
-    has_dead_letters: bool,
+    /// The topics for dead letters that are known to be there.
+    dead_letter_topics: BTreeSet<String>,
+    failures: Failures,
     is_paused: watch::Receiver<bool>,
     committed_at: Option<Instant>,
     purged_at: Instant,
@@ -140,7 +146,8 @@ impl Worker {
             standbys: Standbys::new(&client, &shared),
             is_open: false,
             is_interrupted: false,
-            has_dead_letters: false,
+            dead_letter_topics: BTreeSet::new(),
+            failures: Failures::new(&shared.options.failed),
             is_paused: shared.is_paused.clone(),
             committed_at: None,
             purged_at: Instant::now(),
@@ -157,7 +164,7 @@ impl Worker {
             match self.take_part(&mut stop).await {
                 Ok(Left::Rebalance) => {}
                 Ok(Left::Stopped) => return Box::pin(self.place.leave()).await,
-                Err(error) if error.is_passing() => {
+                Err(error) if self.failures.recovers_from(&error) => {
                     tracing::warn!(%error, "thread {} goes on from its last commit", self.number);
                     self.forget_tasks();
                     self.shared.counters.recoveries.add(1);
@@ -224,6 +231,7 @@ impl Worker {
             if *self.is_paused.borrow_and_update() {
                 Box::pin(self.commit()).await?;
                 tokio::select! {
+                    biased;
                     () = stopped(stop) => return Ok(Left::Stopped),
                     _ = self.is_paused.changed() => {}
                     () = self.place.rest_until(self.place.heartbeat_at()) => {}
@@ -234,6 +242,7 @@ impl Worker {
             let has_work = self.tasks.values().any(|task| task.has_work());
             let wake = if has_work { Instant::now() } else { self.rest_end() };
             tokio::select! {
+                biased;
                 () = stopped(stop) => return Ok(Left::Stopped),
                 polled = self.consumer.poll(), if !has_work && !self.consumer.is_idle() => self.queue(polled?)?,
                 polled = self.standbys.poll(), if !self.standbys.is_idle() => {
@@ -241,6 +250,8 @@ impl Worker {
                 }
                 () = self.place.rest_until(wake) => {}
             }
+            // Input that never ends would keep the copies from their turn.
+            Box::pin(self.standbys.take_arrived(&self.shared)).await?;
             Box::pin(self.work()).await?;
         }
     }
@@ -298,7 +309,10 @@ impl Worker {
         let now = time::now();
         let globals = &self.globals;
         let dropped = task.task.dropped();
-        let count = task.work(&self.shared.topology, globals, now, SLICE)?;
+        let (limit, given_up) = (SLICE.min(self.failures.room()), &self.failures.given_up);
+        let outcome = self.failures.guard(id, || task.work(&self.shared.topology, globals, now, limit, given_up));
+        self.failures.worked(&outcome, task.last);
+        let count = outcome?;
         task.task.advance_wall_clock(globals, now).map_err(|fault| task.failed(fault))?;
         self.shared.counters.processed.add(count as u64);
         self.shared.counters.dropped.add(task.task.dropped() - dropped);

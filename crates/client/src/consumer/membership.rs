@@ -127,6 +127,7 @@ impl Membership {
     pub async fn rest_until(&self, wake: Instant) {
         let rebalance = self.client.members().rebalance();
         tokio::select! {
+            biased;
             () = tokio::time::sleep_until(wake.min(self.heartbeat_at())) => {}
             () = rebalance => {}
         }

@@ -192,9 +192,9 @@ impl Accumulator {
         };
         if needed > self.options.request_bytes_max {
             let limit = self.options.request_bytes_max;
-            return Err(Error::Invalid(format!(
-                "a record of {needed} bytes is over the limit of {limit} (max.request.size)"
-            )));
+            let what = format!("a record of {needed} bytes is over the limit of {limit} (max.request.size)");
+            // The code that a broker would give, as in Java's producer.
+            return Err(Error::broker(what, base::ErrorCode::MessageTooLarge.code(), None));
         }
         if self.buffered > 0 && self.buffered + needed > self.options.buffer_bytes {
             return Ok(Appended::Full);

@@ -73,6 +73,7 @@ impl Sender {
             }
             let wake = next.unwrap_or_else(|| Instant::now() + Duration::from_secs(60));
             tokio::select! {
+                biased;
                 () = self.shared.work.notified() => {}
                 () = tokio::time::sleep_until(wake) => {}
                 completion = self.completions.recv() => {

@@ -10,7 +10,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
 use streams::topology::{StreamsBuilder, TimeWindows};
-use streams::{App, Error, GroupProtocol, Handle, Options};
+use streams::{App, Error, Fate, GroupProtocol, Handle, Options};
 use testing::Scratch;
 
 #[path = "../../../streams/examples/word_count.rs"]
@@ -472,4 +472,77 @@ async fn tables_are_joined_by_a_foreign_key() {
     let all = async { assert_eq!(counts(&client, "sums", WORDS.len()).await, wanted) };
     let app = App::new("words", define, options(&cluster, &folder)).expect("a topology");
     app.run_until(all).await.expect("a clean stop");
+}
+
+#[tokio::test]
+async fn a_store_is_read_from_any_instance() {
+    let (cluster, client) = begin("streams-questions", "counts-of-words").await;
+    let folder = Scratch::new("streams-state");
+    let options = Options { answers_questions: true, ..options(&cluster, &folder) };
+    let [first, second] =
+        [(); 2].map(|()| App::new("words", count_words(usize::MAX), options.clone()).expect("a topology"));
+    let handles = [first.handle(), second.handle()];
+    let (stop, stops) = tokio::sync::oneshot::channel::<()>();
+    let story = async {
+        write(&client, 3).await;
+        let is_here = |handle: &Handle, word: &str| handle.get::<String, i64>("counts", &word.to_owned()).is_ok();
+        let has_some = |handle: &Handle| WORDS.iter().any(|word| is_here(handle, word));
+        until("each instance has some of the words", async || handles.iter().all(has_some)).await;
+        for handle in &handles {
+            let ask =
+                async |word: &str| handle.ask::<String, i64>("counts", &word.to_owned()).await.expect("an answer");
+            for word in WORDS {
+                until("its count is told", async || ask(word).await == Some(3)).await;
+            }
+            for word in ["that", "is", "the"] {
+                assert_eq!(ask(word).await, None);
+            }
+        }
+        stop.send(()).expect("it runs");
+    };
+    let (first, second) =
+        tokio::join!(first.run_until(story), second.run_until(async { stops.await.expect("an end") }));
+    first.and(second).expect("clean stops");
+}
+
+/// Two records fail after they were sent to be counted: one in an operator, one because its result is too large.
+#[tokio::test]
+async fn records_that_fail_become_dead_letters_and_leave_no_trace() {
+    let (cluster, client) = begin("streams-failed", "counts-of-words").await;
+    make(&client, "copies").await;
+    let define = |builder: &StreamsBuilder| {
+        let lines = builder.stream::<String, String>("lines").select_key(|_, _| "all".to_owned());
+        lines.group_by_key().count("counts").to_stream().to("counts-of-words");
+        let copy = |_: Option<&String>, word: &String| match word.as_str() {
+            "panic" => panic!("as planned"),
+            "large" => word.repeat(400_000),
+            _ => word.clone(),
+        };
+        lines.map_values(copy).to("copies");
+    };
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    for word in ["to", "be", "panic", "or", "not", "large", "to", "be"] {
+        let record = ToSend { partition: Some(0), value: Some(word.as_bytes()), timestamp_ms: 1, ..ToSend::default() };
+        producer.send("lines", &record).await.expect("it is taken");
+    }
+    producer.flush().await.expect("all are written");
+    let folder = Scratch::new("streams-state");
+    let options = Options { failed: Fate::DeadLetter(None), ..options(&cluster, &folder) };
+    let app = App::new("words", define, options).expect("a topology");
+    let mut told = BTreeMap::new();
+    app.run_until(async { told = counts(&client, "counts-of-words", 6).await }).await.expect("a clean stop");
+    assert_eq!(told["all"], [1, 2, 3, 4, 5, 6]);
+    let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
+    let (mut dead, mut letters) = (Consumer::new(client, options), Vec::new());
+    dead.assign("words-dead", 0, Start::Earliest).await.expect("it was made");
+    while letters.len() < 2 {
+        for records in tokio::time::timeout(PATIENCE, dead.poll()).await.expect("in time").expect("it can be read") {
+            let take = &mut |record: &record::RecordView<'_>| {
+                letters.push(String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned());
+                ControlFlow::Continue(())
+            };
+            records.for_each(take).expect("whole records");
+        }
+    }
+    assert_eq!(letters, ["panic", "large"]);
 }

@@ -73,7 +73,9 @@ pub(crate) async fn write(client: &Client, topic: &str, numbers: Range<u64>, key
         let key = format!("key-{:06}", number * 7_919 % keys);
         let value = format!("{number:090}");
         let (key, value) = (Some(key.as_bytes()), Some(value.as_bytes()));
-        let timestamp_ms = 1_790_000_000_000 + i64::try_from(number / 100).unwrap_or(0);
+        // A row is a moment older than the first record with its key, so that every record of a join finds one.
+        let age_ms = i64::from(topic == TOPICS[1]);
+        let timestamp_ms = 1_790_000_000_000 + i64::try_from(number / 100).unwrap_or(0) - age_ms;
         producer.send(topic, &ToSend { key, value, timestamp_ms, ..ToSend::default() }).await?;
     }
     Ok(producer.flush().await?)

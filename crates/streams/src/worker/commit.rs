@@ -5,12 +5,12 @@
 //! committed; one that lags reads the rest from its changelog.
 
 use super::{Shared, Worker};
-use crate::dead_letters::{self, DeadLetter, Unreadable};
+use crate::dead_letters::{DeadLetter, Fate};
 use crate::error::Error;
 use crate::layout::TaskId;
 use crate::offset_metadata;
 use crate::options::Guarantee;
-use crate::time;
+use crate::{time, topics};
 use client::{Admin, Client, CommittedOffset, Place, Producer, ProducerOptions, ToSend, Transactional};
 use record::Header;
 use std::collections::BTreeMap;
@@ -72,7 +72,7 @@ impl Worker {
     pub(super) async fn flush(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         let dropped = task.task.dropped();
-        task.task.flush(&self.globals, time::now()).map_err(|fault| task.failed(fault))?;
+        self.failures.guard(id, || task.task.flush(&self.globals, time::now()).map_err(|fault| task.failed(fault)))?;
         self.shared.counters.dropped.add(task.task.dropped() - dropped);
         self.send(id).await
     }
@@ -86,24 +86,29 @@ impl Worker {
         Ok(())
     }
 
-    /// Deals with the records of a task that could not be read.
+    /// Deals with the records of a task that could not be read or processed.
     async fn send_dead_letters(&mut self, id: TaskId) -> Result<(), Error> {
         let Some(task) = self.tasks.get_mut(&id) else { return Ok(()) };
         for letter in std::mem::take(&mut task.dead) {
-            self.shared.counters.unreadable.add(1);
             let DeadLetter { topic, partition, offset, why, .. } = &letter;
-            match &self.shared.options.unreadable {
-                Unreadable::Stop => {
+            let Shared { options, counters, .. } = &*self.shared;
+            let (fate, counter) = match letter.is_unreadable {
+                true => (&options.unreadable, &counters.unreadable),
+                false => (&options.failed, &counters.failed),
+            };
+            counter.add(1);
+            match fate {
+                Fate::Stop => {
                     let (topic, why) = (topic.clone(), why.clone());
                     return Err(Error::Record { topic, partition: *partition, offset: *offset, why });
                 }
-                Unreadable::Skip => tracing::warn!("{topic}-{partition} at offset {offset} is left out: {why}"),
-                to_topic @ Unreadable::DeadLetter(_) => {
+                Fate::Skip => tracing::warn!("{topic}-{partition} at offset {offset} is left out: {why}"),
+                to_topic @ Fate::DeadLetter(_) => {
                     let name = to_topic.topic(&self.shared.application).expect("dead letters have a topic");
                     tracing::warn!("{topic}-{partition} at offset {offset} goes to {name}: {why}");
-                    if !std::mem::replace(&mut self.has_dead_letters, true) {
-                        let admin = Admin::new(self.client.clone());
-                        dead_letters::make_topic(&admin, &name, self.shared.options.replication_factor).await?;
+                    if !self.dead_letter_topics.contains(&name) {
+                        topics::ensure_single(&self.client, &name, &[], options).await?;
+                        self.dead_letter_topics.insert(name.clone());
                     }
                     letter.send(&self.producer, &name).await?;
                 }
@@ -116,7 +121,7 @@ impl Worker {
     pub(super) fn is_commit_due(&self) -> bool {
         let interval = self.shared.options.commit_interval;
         let bytes: usize = self.tasks.values().map(|task| task.task.uncommitted_bytes()).sum();
-        let is_full = bytes > self.shared.options.memory().uncommitted_bytes();
+        let is_full = bytes > self.shared.options.memory().uncommitted_bytes() || self.failures.room() == 0;
         (is_full || self.committed_at.is_none_or(|at| at.elapsed() >= interval))
             && self.tasks.values().any(|task| task.is_dirty)
     }
@@ -146,6 +151,7 @@ impl Worker {
             }
         }
         self.tasks.values_mut().filter(|task| task.is_dirty).for_each(|task| task.keep());
+        self.failures.committed(&self.tasks);
         self.shared.counters.commits.add(1);
         self.committed_at = Some(Instant::now());
         self.shared.stores.check()

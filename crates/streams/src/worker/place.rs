@@ -151,6 +151,7 @@ impl Place {
         match &self.alone {
             Some(alone) => {
                 tokio::select! {
+                    biased;
                     () = alone.answer() => {}
                     () = tokio::time::sleep_until(wake) => {}
                 }
@@ -190,6 +191,7 @@ impl Worker {
     pub(super) async fn find_share(&mut self, stop: &mut watch::Receiver<bool>) -> Result<Option<Share>, Error> {
         if !self.place.is_classic {
             let share = tokio::select! {
+                biased;
                 share = self.join_streams_group() => share?,
                 () = stopped(stop) => return Ok(None),
             };
@@ -220,6 +222,7 @@ impl Worker {
         }
         if let Some(alone) = &self.place.alone {
             tokio::select! {
+                biased;
                 () = alone.answer() => {}
                 () = stopped(stop) => return Ok(None),
             }
@@ -235,6 +238,7 @@ impl Worker {
         }
         self.place.membership.set_assignor(self.shared.assignor()?);
         tokio::select! {
+            biased;
             share = self.join() => share.map(Some),
             () = stopped(stop) => Ok(None),
         }
@@ -297,6 +301,7 @@ impl Alone {
         let give_up = Arc::clone(&given_up);
         let joining = tokio::task::spawn_local(async move {
             let joined = tokio::select! {
+                biased;
                 joined = membership.join() => joined,
                 () = give_up.notified() => {
                     if let Err(error) = membership.leave().await {

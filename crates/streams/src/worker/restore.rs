@@ -31,8 +31,9 @@ impl Worker {
         let (begun, mut count) = (Instant::now(), 0);
         while !behind.is_empty() {
             tokio::select! {
-                polled = consumer.poll() => count += take_changes(&self.shared, &mut self.tasks, polled?)?,
+                biased;
                 () = stopped(stop) => return Ok(false),
+                polled = consumer.poll() => count += take_changes(&self.shared, &mut self.tasks, polled?)?,
                 () = self.place.rest_until(self.place.heartbeat_at()) => {}
             }
             if Instant::now() >= self.place.heartbeat_at() && !self.place.is_kept().await? {

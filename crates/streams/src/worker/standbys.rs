@@ -42,6 +42,15 @@ impl Standbys {
         Ok(self.consumer.poll().await?)
     }
 
+    /// Takes the changes that have come, without waiting for any.
+    pub(super) async fn take_arrived(&mut self, shared: &Shared) -> Result<(), Error> {
+        tokio::select! {
+            biased;
+            polled = self.poll(), if !self.is_idle() => self.take(shared, polled?),
+            () = std::future::ready(()) => Ok(()),
+        }
+    }
+
     pub(super) fn take(&mut self, shared: &Shared, polled: Vec<PartitionRecords>) -> Result<(), Error> {
         take_changes(shared, &mut self.tasks, polled).map(drop)
     }
