@@ -1,6 +1,6 @@
 //! Whether a control is found out.
 
-use crate::controls::{Control, TIER_CONTROLS};
+use crate::controls::{Control, STREAMS_CONTROLS, TIER_CONTROLS};
 use crate::options::Options;
 use crate::world::{Outcome, run};
 use std::ops::Range;
@@ -11,6 +11,7 @@ pub fn caught_by(control: Control, mut seeds: Range<u64>, steps: u64) -> Option<
     seeds.find_map(|seed| {
         let options = match control.nodes() {
             _ if TIER_CONTROLS.contains(&control) => Options::tiered(seed, steps, 1),
+            _ if STREAMS_CONTROLS.contains(&control) => Options::streams(seed, steps, 1),
             1 => Options::new(seed, steps),
             nodes => Options::cluster(seed, steps, nodes),
         };

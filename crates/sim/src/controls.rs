@@ -46,6 +46,8 @@ pub enum Control {
     VoteForgotten,
     /// The store of tiered storage confirms objects that it does not keep.
     ObjectsForgotten,
+    /// A streams application commits its results and its offsets apart.
+    OffsetsCommittedApart,
 }
 
 /// The controls that runs with one node catch.
@@ -73,6 +75,9 @@ pub const CLUSTER_CONTROLS: [Control; 5] = [
 
 /// The control that only runs with tiered storage catch.
 pub const TIER_CONTROLS: [Control; 1] = [Control::ObjectsForgotten];
+
+/// The control that only runs with a streams application catch.
+pub const STREAMS_CONTROLS: [Control; 1] = [Control::OffsetsCommittedApart];
 
 impl Control {
     /// The nodes that a run has to find it out.

@@ -5,6 +5,7 @@
 //! says what must hold after each step. Nothing here depends on real time, on addresses in memory or on the order of a
 //! hash map: the same seed gives the same trace.
 
+mod application;
 mod caught;
 mod clients;
 mod clock;
@@ -21,7 +22,7 @@ mod trace;
 mod world;
 
 pub use caught::caught_by;
-pub use controls::{CLUSTER_CONTROLS, CONTROLS, Control, TIER_CONTROLS};
+pub use controls::{CLUSTER_CONTROLS, CONTROLS, Control, STREAMS_CONTROLS, TIER_CONTROLS};
 pub use model::{BRANCHES, Branch, Reached, Seen};
 pub use options::{Faults, Options};
 pub use shrink::shrink;

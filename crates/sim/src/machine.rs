@@ -19,7 +19,7 @@ const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// Half of a write-ahead file in a cluster: small, so that it is full now and then.
 const WRITE_AHEAD_BYTES: u64 = 1 << 20;
 /// The ports of the first machine; those of the next ones are [`PORTS`] higher each.
-const FOR_CLIENTS: u16 = 9092;
+pub(crate) const FOR_CLIENTS: u16 = 9092;
 const FOR_CONTROLLERS: u16 = 9093;
 const PORTS: u16 = 10;
 
@@ -252,6 +252,19 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
             ("rlmm.config.remote.log.metadata.topic.replication.factor", options.nodes.to_string()),
             ("remote.log.manager.task.interval.ms", between(20, 500)),
             ("thalweg.tiers.deleted.retention.ms", between(0, 3_600_000)),
+        ] {
+            properties.set(name, value);
+        }
+    }
+    if options.streams {
+        for (name, value) in [
+            ("group.min.session.timeout.ms", "1000"),
+            ("group.streams.min.heartbeat.interval.ms", "500"),
+            ("group.streams.heartbeat.interval.ms", "500"),
+            ("group.streams.min.session.timeout.ms", "3000"),
+            ("group.streams.session.timeout.ms", "3000"),
+            ("group.streams.num.standby.replicas", &between(0, 1)),
+            ("group.streams.initial.rebalance.delay.ms", &between(0, 3_000)),
         ] {
             properties.set(name, value);
         }

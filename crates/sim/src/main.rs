@@ -1,7 +1,7 @@
 //! `cargo xtask sim [--seed N] [--seeds K] [--first N] [--steps M] [--disk-errors] [--controls]`: runs seeds, shrinks
 //! the first that fails, and prints its last events.
 
-use sim::{CLUSTER_CONTROLS, CONTROLS, Control, Options, TIER_CONTROLS, caught_by, run, shrink};
+use sim::{CLUSTER_CONTROLS, CONTROLS, Control, Options, STREAMS_CONTROLS, TIER_CONTROLS, caught_by, run, shrink};
 use std::process::ExitCode;
 use std::time::Instant;
 
@@ -20,6 +20,8 @@ struct Args {
     nodes: u64,
     /// Topics are tiered.
     tiers: bool,
+    /// A streams application takes the place of the clients.
+    streams: bool,
     /// Only this one.
     control: Option<String>,
     /// The partition whose logs are shown when a run fails.
@@ -38,6 +40,7 @@ fn parse() -> Result<Args, String> {
         disk_errors,
         nodes: 1,
         tiers: false,
+        streams: false,
         control: None,
         logs: None,
     };
@@ -56,6 +59,7 @@ fn parse() -> Result<Args, String> {
             "--control" => args.control = Some(words.next().ok_or("--control needs a name")?),
             "--nodes" => args.nodes = number()?,
             "--tiers" => args.tiers = true,
+            "--streams" => args.streams = true,
             "--controls" => args.controls = true,
             "--no-shrink" => args.whole = true,
             "--all" => args.all = true,
@@ -65,7 +69,7 @@ fn parse() -> Result<Args, String> {
                 telemetry::init_logs(telemetry::LogFormat::Text, &levels);
             }
             _ => {
-                let usage = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--nodes N] [--tiers] [--all] [--disk-errors] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
+                let usage = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--nodes N] [--tiers | --streams] [--all] [--disk-errors] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
                 return Err(format!("`{word}` is not known; {usage}"));
             }
         }
@@ -91,6 +95,7 @@ fn seeds(args: &Args) -> Result<(), String> {
     for seed in args.first..args.first + args.seeds {
         let mut options = match args.nodes {
             nodes if args.tiers => Options::tiered(seed, args.steps, nodes as usize),
+            nodes if args.streams => Options::streams(seed, args.steps, nodes as usize),
             1 => Options::new(seed, args.steps),
             nodes => Options::cluster(seed, args.steps, nodes as usize),
         };
@@ -130,6 +135,7 @@ fn seeds(args: &Args) -> Result<(), String> {
 fn controls(args: &Args) -> Result<(), String> {
     let controls: &[Control] = match args.nodes {
         _ if args.tiers => &TIER_CONTROLS,
+        _ if args.streams => &STREAMS_CONTROLS,
         1 => &CONTROLS,
         _ => &CLUSTER_CONTROLS,
     };

@@ -137,6 +137,10 @@ pub struct Seen {
     pub copies: u64,
     /// Requests to the store that failed.
     pub store_faults: u64,
+    /// Records that a streams application has counted.
+    pub counted: u64,
+    /// Kills and stops of its instances.
+    pub instance_ends: u64,
     /// With several nodes: situations that have cost other systems records.
     pub reached: Reached,
 }
@@ -155,7 +159,7 @@ impl Seen {
         self.power_cuts + self.cuts_in_recovery + self.kills + self.clean_stops
     }
 
-    fn fields(&mut self) -> [&mut u64; 27] {
+    fn fields(&mut self) -> [&mut u64; 29] {
         let Seen {
             confirmed,
             retried,
@@ -184,6 +188,8 @@ impl Seen {
             dir_moves,
             copies,
             store_faults,
+            counted,
+            instance_ends,
             reached: _,
         } = self;
         [
@@ -214,6 +220,8 @@ impl Seen {
             dir_moves,
             copies,
             store_faults,
+            counted,
+            instance_ends,
         ]
     }
 }

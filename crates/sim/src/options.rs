@@ -55,6 +55,8 @@ pub struct Options {
     pub clients: u32,
     /// Whether topics are tiered, over a store that fails now and then.
     pub tiers: bool,
+    /// Whether instances of a streams application run on the nodes.
+    pub streams: bool,
     /// A safety measure that is left out, for a negative control.
     pub control: Option<Control>,
     /// A partition whose logs are shown in the end, such as `alpha-0`.
@@ -66,7 +68,8 @@ impl Options {
     #[must_use]
     pub fn new(seed: u64, steps: u64) -> Options {
         let faults = Faults::of(&mut generator(seed, Subject::Faults));
-        Options { seed, steps, nodes: 1, faults, clients: clients_of(seed), tiers: false, control: None, logs: None }
+        let clients = clients_of(seed);
+        Options { seed, steps, nodes: 1, faults, clients, tiers: false, streams: false, control: None, logs: None }
     }
 
     /// The run of a seed with several nodes. Faults that damage a disk for good are left to the runs with one.
@@ -89,6 +92,12 @@ impl Options {
         // Replicas of tiered topics cannot be moved between log dirs.
         options.clients &= !(1 << MOVER);
         options
+    }
+
+    /// The run of a seed with a streams application instead of the clients.
+    #[must_use]
+    pub fn streams(seed: u64, steps: u64, nodes: usize) -> Options {
+        Options { streams: true, clients: 0, ..Options::cluster(seed, steps, nodes) }
     }
 
     /// Whether the first node begins as the only voter of the quorum, and the others join it: a third of the clusters.
@@ -121,6 +130,8 @@ pub(crate) enum Subject {
     Absences = 100,
     /// The store of tiered storage.
     Store,
+    /// The streams application.
+    Application,
 }
 
 /// The generator of a subject.

@@ -24,6 +24,8 @@ const FORWARDED: usize = 2;
 const FOR_REPLICAS: usize = 3;
 /// The lane for the metadata of tiered storage; the next one is for fetches of it.
 const FOR_TIERS: usize = 8;
+/// The first lane of a program that is no node. It has one for each API, as if each had a connection of its own.
+const FOR_PROGRAMS: usize = 100;
 /// How often a watched node that is gone is told of.
 const WATCH_INTERVAL_MS: i64 = 200;
 
@@ -127,8 +129,11 @@ impl std::fmt::Debug for Lane {
 impl Peers for Lane {
     fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
         // A fetch may wait for records, and the client of tiered storage has a connection of its own for it.
-        let is_apart = self.lane == FOR_TIERS && request.key == ApiKey::Fetch;
-        let lane = self.lane + usize::from(is_apart);
+        let lane = match self.lane {
+            FOR_TIERS => FOR_TIERS + usize::from(request.key == ApiKey::Fetch),
+            FOR_PROGRAMS => FOR_PROGRAMS + request.key as usize,
+            lane => lane,
+        };
         let question = Question { from: self.from, lane, port: to.port, request, answered };
         open(&self.mailbox).questions.push(question);
     }
@@ -219,6 +224,11 @@ impl Between {
     /// The way of the client that a node with tiered storage has of its own cluster.
     pub(crate) fn tiers(&self, from: usize) -> Arc<dyn Peers> {
         self.lane(from, FOR_TIERS)
+    }
+
+    /// The way of a program on a machine without a node.
+    pub(crate) fn program(&self, from: usize) -> Arc<dyn Peers> {
+        self.lane(from, FOR_PROGRAMS)
     }
 
     /// The ways of a machine's node to the others.

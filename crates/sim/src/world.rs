@@ -12,6 +12,7 @@ mod tiers;
 pub(crate) use books::LEDGER;
 pub(crate) use tiers::tiered_configs;
 
+use crate::application::Application;
 use crate::clients::{
     Admin, Auditor, BOOKKEEPERS, Client, Committer, Consumer, MOVER, Member, Mover, Producer, SHARERS, Sharer, Teller,
 };
@@ -68,6 +69,7 @@ struct World {
     between: Between,
     /// The store of tiered storage.
     store: Option<FaultyMemStore>,
+    application: Option<Application>,
     model: Model,
     trace: Trace,
     scheduler: SeededRng,
@@ -182,6 +184,7 @@ impl World {
         Ok(World {
             routes: clients.iter().map(|_| Routes::default()).collect(),
             clients,
+            application: options.streams.then(|| Application::new(options, &between)),
             machines,
             between,
             store,
@@ -222,7 +225,7 @@ impl World {
 
     /// Whether nodes have requests of their own under way.
     fn has_messages(&self) -> bool {
-        self.is_cluster() || self.store.is_some()
+        self.is_cluster() || self.store.is_some() || self.options.streams
     }
 
     fn takes_part(&self, client: usize) -> bool {
@@ -242,8 +245,8 @@ impl World {
     /// One step: something happens, and then everything that must hold is looked at.
     async fn step(&mut self) {
         self.trace.step();
-        let fault_in =
-            if self.is_cluster() { CLUSTER_FAULT_STEPS[self.options.seed as usize % 4] } else { FAULT_STEPS };
+        let is_slow = self.is_cluster() || self.options.streams;
+        let fault_in = if is_slow { CLUSTER_FAULT_STEPS[self.options.seed as usize % 4] } else { FAULT_STEPS };
         if !self.is_ending && self.scheduler.below(fault_in) == 0 {
             self.fault().await;
         } else if let Some(action) = self.choose() {
@@ -255,7 +258,7 @@ impl World {
 
     /// Time goes on, mostly by a little. In a cluster a long step looks like a silent node to all others: it is rare.
     async fn advance(&mut self) {
-        let kinds = if self.is_cluster() { 600 } else { 40 };
+        let kinds = if self.is_cluster() || self.options.streams { 600 } else { 40 };
         let millis = match self.time.below(kinds) {
             0 => 100 + self.time.below(2_000),
             1..=6 => 10 + self.time.below(100),

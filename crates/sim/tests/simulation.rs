@@ -1,7 +1,10 @@
 //! A bounded run of the simulator: its own determinism, a few hundred seeds, and a negative control for each safety
 //! measure.
 
-use sim::{BRANCHES, Branch, CLUSTER_CONTROLS, CONTROLS, Control, Options, Seen, TIER_CONTROLS, caught_by, run};
+use sim::{
+    BRANCHES, Branch, CLUSTER_CONTROLS, CONTROLS, Control, Options, STREAMS_CONTROLS, Seen, TIER_CONTROLS, caught_by,
+    run,
+};
 
 const STEPS: u64 = 2_500;
 /// Situations that come about in one of tens of runs with several nodes.
@@ -14,6 +17,9 @@ const CONTROL_SEEDS: u64 = 60;
 
 /// Runs with tiered storage, each of which has a day after it.
 const TIERED_SEEDS: u64 = 4;
+/// Runs with a streams application.
+const STREAMS_SEEDS: u64 = 8;
+const STREAMS_STEPS: u64 = 20_000;
 
 fn check(seeds: std::ops::Range<u64>) -> Seen {
     let mut seen = Seen::default();
@@ -132,5 +138,32 @@ fn a_store_that_forgets_what_it_has_confirmed_is_found_out() {
     for control in TIER_CONTROLS {
         let caught = caught_by(control, 0..CONTROL_SEEDS, STEPS);
         assert!(caught.is_some(), "{control:?} was not caught within {CONTROL_SEEDS} seeds");
+    }
+}
+
+#[test]
+fn a_streams_application_counts_each_record_once_whatever_is_killed() {
+    let mut seen = Seen::default();
+    for seed in 0..STREAMS_SEEDS {
+        let outcome = run(&Options::streams(seed, STREAMS_STEPS, if seed % 4 == 3 { 3 } else { 1 }));
+        assert_eq!(outcome.breach, None, "seed {seed}\n{}", outcome.trace);
+        seen.add(&outcome.seen);
+    }
+    assert!(seen.counted > 200 && seen.instance_ends > 50 && seen.power_cuts > 5, "{seen:?}");
+}
+
+#[test]
+fn the_same_seed_gives_the_same_run_of_a_streams_application() {
+    for seed in 0..2 {
+        let [first, second] = [seed; 2].map(|seed| run(&Options::streams(seed, STREAMS_STEPS, 1)));
+        assert_eq!((first.hash, first.steps), (second.hash, second.steps), "seed {seed}");
+    }
+}
+
+#[test]
+fn an_application_without_transactions_is_found_out() {
+    for control in STREAMS_CONTROLS {
+        let (seed, outcome) = caught_by(control, 0..CONTROL_SEEDS, STREAMS_STEPS).expect("it is caught");
+        assert!(outcome.breach.as_ref().is_some_and(|why| why.contains("counts")), "{seed}: {:?}", outcome.breach);
     }
 }

@@ -44,7 +44,7 @@ pub(crate) struct Shares {
     records: BTreeMap<(Key, i64), Record>,
     /// Answers that were lost: their records may have been given to nobody.
     lost: i16,
-    /// From this time on nobody holds records that he has forgotten.
+    /// From this time on no record is held by a member that has forgotten it, or held up by a slow store.
     quiet_from: Monotonic,
     /// The ends of partitions when nothing was left in them.
     ends: BTreeMap<Key, i64>,
@@ -111,7 +111,12 @@ impl Shares {
 
     /// A member has forgotten what it holds: it comes back when its lock has run out.
     pub(crate) fn lose(&mut self, now: Monotonic) {
-        self.quiet_from = now.plus_millis(LOCK_MS + 100);
+        self.expect_delays(now.plus_millis(LOCK_MS + 100));
+    }
+
+    /// Until then an empty answer does not mean that no records are left.
+    pub(crate) fn expect_delays(&mut self, until: Monotonic) {
+        self.quiet_from = self.quiet_from.max(until);
     }
 
     pub(crate) fn quiet_from(&self) -> Monotonic {

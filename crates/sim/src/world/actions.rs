@@ -13,17 +13,31 @@ use base::Clock;
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Action {
     Act(usize),
-    Deliver { client: usize, to: usize },
-    Settle { client: usize, at: usize },
+    Deliver {
+        client: usize,
+        to: usize,
+    },
+    Settle {
+        client: usize,
+        at: usize,
+    },
     Receive(usize),
-    Commit { at: usize, dir: usize },
-    Turn { at: usize, of: Turn },
+    Commit {
+        at: usize,
+        dir: usize,
+    },
+    Turn {
+        at: usize,
+        of: Turn,
+    },
     Hop(Hop),
     Advance,
     Orphan(usize),
     Disconnect(usize),
     Start(usize),
     Stop(usize),
+    /// The programs of the streams application go on.
+    Application,
 }
 
 /// The threads of a node that take turns; a committer's are cut in three.
@@ -45,6 +59,7 @@ impl World {
         let mut actions: Vec<(u64, Action)> = vec![(8, Action::Advance)];
         let down = (0..self.machines.len()).filter(|at| self.machines[*at].node.is_none());
         actions.extend(down.map(|at| (2, Action::Start(at))));
+        actions.extend(self.application.as_ref().map(|_| (20, Action::Application)));
         if self.running().next().is_some() {
             self.own_work(&mut actions);
             self.exchanges(&mut actions);
@@ -155,6 +170,12 @@ impl World {
             Action::Disconnect(client) => self.disconnect(client),
             Action::Start(at) => self.start(at),
             Action::Stop(at) => self.go_on_stopping(at),
+            Action::Application => {
+                if let Some(application) = &mut self.application {
+                    let found = application.take_turn(&mut self.between, &mut self.model.seen).await;
+                    self.model.check(found);
+                }
+            }
             Action::Turn { at, of } => self.turn_of(at, of),
         }
     }

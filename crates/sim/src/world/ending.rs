@@ -2,6 +2,7 @@
 //! everything is healed; then every waiting client must be answered, and all that was promised must be found.
 
 use super::{World, tiers};
+use crate::application::Application;
 use crate::clients::{STATIC_TOPICS, fetch_offsets, plain_fetch, read};
 use crate::link::Link;
 use crate::model::{Change, Key};
@@ -160,7 +161,10 @@ impl World {
                 self.kill(at);
             }
         }
+        self.hurry_store();
+        self.application.iter().for_each(Application::finish_input);
         self.settle().await;
+        self.application = None;
         if self.is_finished() || self.model.is_damaged {
             return;
         }
@@ -175,7 +179,7 @@ impl World {
     }
 
     async fn settle(&mut self) {
-        let steps = if self.is_cluster() { CLUSTER_SETTLE_STEPS } else { SETTLE_STEPS };
+        let steps = if self.is_cluster() || self.options.streams { CLUSTER_SETTLE_STEPS } else { SETTLE_STEPS };
         let until = self.trace.steps() + steps;
         while self.trace.steps() < until && !self.is_finished() {
             self.step().await;
@@ -192,7 +196,8 @@ impl World {
     }
 
     fn waits_for(&self) -> Option<String> {
-        (0..self.clients.len()).filter(|client| self.takes_part(*client)).find_map(|at| self.clients[at].waits_for())
+        let mut clients = (0..self.clients.len()).filter(|client| self.takes_part(*client));
+        clients.find_map(|at| self.clients[at].waits_for()).or_else(|| self.application.as_ref()?.waits_for())
     }
 
     /// Promised records must be there after one more end of all nodes, of whichever kind the run may have.

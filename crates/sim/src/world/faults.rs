@@ -10,6 +10,10 @@ impl World {
     /// Something goes wrong, or is put right.
     pub(super) async fn fault(&mut self) {
         let faults = self.options.faults;
+        if let Some(application) = self.application.as_mut().filter(|_| self.scheduler.below(3) > 0) {
+            self.model.seen.instance_ends += 1;
+            return application.end_an_instance(&mut self.between, &mut self.trace);
+        }
         let at = if self.is_cluster() { self.scheduler.below(self.machines.len() as u64) as usize } else { 0 };
         if self.machines[at].node.is_none() {
             return;

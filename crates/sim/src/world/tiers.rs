@@ -3,6 +3,8 @@
 
 use super::World;
 use crate::clients::STATIC_TOPICS;
+use crate::controls::Control;
+use base::Clock;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 use storage::Disk;
@@ -29,9 +31,21 @@ pub(super) fn configs_of(is_tiered: bool) -> BTreeMap<String, String> {
 }
 
 impl World {
+    /// The store goes on failing, but is not slow any more. Once its slow requests are over, a share group's member
+    /// that gets no records may conclude that none are left.
+    pub(super) fn hurry_store(&mut self) {
+        let Some(store) = &self.store else { return };
+        let faults = Control::store_faults(self.options.control);
+        store.set_faults(StoreFaults { slow: 0, ..faults });
+        self.model.shares.expect_delays(self.clock.monotonic().plus_millis(faults.slow_ms_max.cast_signed()));
+    }
+
     /// Nothing goes wrong, and nobody writes. Then the store holds what is needed and nothing else, and disks are
     /// nearly empty.
     pub(super) async fn rest_a_day(&mut self) {
+        if let Some(store) = &self.store {
+            store.set_faults(Control::store_faults(self.options.control));
+        }
         for leap in 0..LEAPS {
             // Most copies are made now, and half of the day the store goes on failing. One that forgets never mends.
             if let Some(store) = self.store.as_ref().filter(|_| leap == LEAPS / 2 && self.options.control.is_none()) {

@@ -1,0 +1,210 @@
+//! A whole streams application: instances of the real library that count words, and are killed, stopped and replaced.
+//!
+//! Their requests go over the simulated network and their timers follow the simulated clock. Their state is in a real
+//! folder, because the library's database knows no other disk.
+
+mod witness;
+
+use crate::controls::Control;
+use crate::machine::FOR_CLIENTS;
+use crate::model::Seen;
+use crate::options::{Options, Subject, generator};
+use crate::peers::{Between, OfProcess};
+use crate::trace::Trace;
+use base::{SeededRng, Uuid};
+use client::{Client, ClientOptions};
+use std::cell::RefCell;
+use std::pin::Pin;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::task::{Context, Waker};
+use std::time::Duration;
+use streams::topology::StreamsBuilder;
+use streams::{App, GroupProtocol, Guarantee, Handle, StateOn};
+use testing::Scratch;
+use tokio::sync::watch;
+use tokio::task::LocalSet;
+use witness::{COUNTS, STORE, WORDS, Witness};
+
+const NAME: &str = "counter";
+const INSTANCES: usize = 2;
+/// The number of the first instance's machine, beyond those of all nodes. The witness has the one before.
+const FIRST_MACHINE: usize = 20;
+/// The pause between two attempts to reach the cluster.
+const PAUSE: Duration = Duration::from_millis(200);
+
+fn count_words(builder: &StreamsBuilder) {
+    builder.stream::<String, String>(WORDS).group_by(|_, word| word.clone()).count(STORE).to_stream().to(COUNTS);
+}
+
+/// A running program with its result. Dropping it is a kill.
+struct Process<T> {
+    tasks: LocalSet,
+    result: Rc<RefCell<Option<T>>>,
+    /// Asks it to come to its end.
+    stop: watch::Sender<bool>,
+    /// Its connections work as long as this lives.
+    _alive: Arc<()>,
+}
+
+impl<T: 'static> Process<T> {
+    /// Runs `program` once the cluster has answered.
+    fn start<F: Future<Output = T> + 'static>(
+        between: &Between,
+        machine: usize,
+        program: impl FnOnce(Client, watch::Receiver<bool>) -> F + 'static,
+    ) -> Process<T> {
+        let (tasks, result, alive) = (LocalSet::new(), Rc::new(RefCell::new(None)), Arc::new(()));
+        let mut options = ClientOptions::default();
+        options.channel.peers =
+            Some(Arc::new(OfProcess { way: between.program(machine), process: Arc::downgrade(&alive) }));
+        let ((stop, stops), ended) = (watch::channel(false), Rc::clone(&result));
+        tasks.spawn_local(async move {
+            let client = loop {
+                match Client::connect(&format!("127.0.0.1:{FOR_CLIENTS}"), options.clone()).await {
+                    Ok(client) => break client,
+                    Err(_) => tokio::time::sleep(PAUSE).await,
+                }
+            };
+            ended.replace(Some(program(client, stops).await));
+        });
+        Process { tasks, result, stop, _alive: alive }
+    }
+
+    /// Lets it go on; its result, once.
+    fn poll(&mut self) -> Option<T> {
+        let _all_done = Pin::new(&mut self.tasks).poll(&mut Context::from_waker(Waker::noop()));
+        self.result.take()
+    }
+}
+
+/// A machine that the application runs on.
+struct Instance {
+    process: Option<Process<Result<(), streams::Error>>>,
+    folder: Scratch,
+}
+
+impl Instance {
+    /// A machine with an empty disk. The library would draw the id of its process from the system.
+    fn new(rng: &mut SeededRng) -> Instance {
+        let folder = Scratch::new("sim-state");
+        let own = folder.join(NAME).join("0");
+        let written = std::fs::create_dir_all(&own)
+            .and_then(|()| std::fs::write(own.join("process"), Uuid::random(rng).to_string()));
+        written.expect("a temporary folder can be written");
+        Instance { process: None, folder }
+    }
+}
+
+/// The instances, and the program that checks their results.
+pub(crate) struct Application {
+    rng: SeededRng,
+    options: streams::Options,
+    instances: Vec<Instance>,
+    /// The handle of the instance that was started last.
+    handle: Rc<RefCell<Option<Handle>>>,
+    witness: Process<Result<u64, String>>,
+    has_topics: watch::Receiver<bool>,
+    is_verified: bool,
+}
+
+impl Application {
+    pub(crate) fn new(run: &Options, between: &Between) -> Application {
+        let mut rng = generator(run.seed, Subject::Application);
+        let mut options = streams::Options {
+            commit_interval: Duration::from_millis(rng.below(300)),
+            cache_entries_max: if rng.below(2) == 0 { 0 } else { 100 },
+            state_on: if rng.below(4) == 0 { StateOn::Disk } else { StateOn::Memory },
+            group_protocol: GroupProtocol::Streams,
+            answers_questions: true,
+            ..streams::Options::default()
+        };
+        if run.seed % 2 == 1 {
+            (options.group_protocol, options.standbys) = (GroupProtocol::Classic, rng.below(2) as usize);
+            options.session_timeout = Duration::from_secs(3);
+        }
+        if run.control == Some(Control::OffsetsCommittedApart) {
+            options.guarantee = Guarantee::AtLeastOnce;
+        }
+        let (handle, (made, has_topics)) = (Rc::default(), watch::channel(false));
+        let witness = Witness {
+            rng: SeededRng::new(rng.next_u64()),
+            handle: Rc::clone(&handle),
+            has_topics: made,
+            expects_every_count: options.cache_entries_max == 0,
+        };
+        Application {
+            instances: (0..INSTANCES).map(|_| Instance::new(&mut rng)).collect(),
+            witness: Process::start(between, FIRST_MACHINE - 1, |client, stop| witness.run(client, stop)),
+            rng,
+            options,
+            handle,
+            has_topics,
+            is_verified: false,
+        }
+    }
+
+    /// Lets all programs go on. Instances that have ended are started again after a while.
+    pub(crate) async fn take_turn(&mut self, between: &mut Between, seen: &mut Seen) -> Result<(), String> {
+        if let Some(counted) = self.witness.poll() {
+            seen.counted += counted?;
+            self.is_verified = true;
+        }
+        for at in 0..INSTANCES {
+            match self.instances[at].process.as_mut().map(Process::poll) {
+                None if *self.has_topics.borrow() && self.rng.below(50) == 0 => self.start(at, between),
+                None | Some(None) => {}
+                Some(Some(Err(error))) if !is_of_an_absent_cluster(&error) => {
+                    return Err(format!("an instance of the application has ended: {error}"));
+                }
+                Some(Some(_)) => self.kill(at, between),
+            }
+        }
+        // The clients' connections are tasks of the runtime.
+        tokio::task::yield_now().await;
+        Ok(())
+    }
+
+    fn start(&mut self, at: usize, between: &Between) {
+        let options = streams::Options { state_dir: self.instances[at].folder.to_path_buf(), ..self.options.clone() };
+        let app = App::new(NAME, count_words, options).expect("the topology is sound");
+        self.handle.replace(Some(app.handle()));
+        let program = async |client, mut stop: watch::Receiver<bool>| {
+            app.run_beside_others(client, async { drop(stop.wait_for(|stop| *stop).await) }).await
+        };
+        self.instances[at].process = Some(Process::start(between, FIRST_MACHINE + at, program));
+    }
+
+    /// Requests that it has sent may still arrive.
+    fn kill(&mut self, at: usize, between: &mut Between) {
+        self.instances[at].process = None;
+        between.ended(FIRST_MACHINE + at, false);
+    }
+
+    /// An instance is asked to stop, or killed, or replaced by one on another machine.
+    pub(crate) fn end_an_instance(&mut self, between: &mut Between, trace: &mut Trace) {
+        let (at, how) = (self.rng.below(INSTANCES as u64) as usize, self.rng.below(6));
+        trace.note("end of an instance", [at as i64, how.cast_signed(), 0, 0]);
+        match &self.instances[at].process {
+            Some(process) if how == 0 => drop(process.stop.send_replace(true)),
+            _ => self.kill(at, between),
+        }
+        if how == 1 {
+            self.instances[at] = Instance::new(&mut self.rng);
+        }
+    }
+
+    /// No more words are written, and the results are checked.
+    pub(crate) fn finish_input(&self) {
+        self.witness.stop.send_replace(true);
+    }
+
+    pub(crate) fn waits_for(&self) -> Option<String> {
+        (!self.is_verified).then(|| "the application has not counted all words".to_owned())
+    }
+}
+
+/// Whether an application may end with this error: the cluster did not answer while it began or left.
+fn is_of_an_absent_cluster(error: &streams::Error) -> bool {
+    matches!(error, streams::Error::Client(error) if error.is_retriable() || matches!(error, client::Error::Deadline { .. }))
+}
