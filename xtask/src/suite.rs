@@ -5,7 +5,6 @@
 use crate::process;
 use crate::steps::Steps;
 use std::path::{Path, PathBuf};
-use std::sync::OnceLock;
 
 /// Property tests try the same cases each time, as the fuzz targets do; `cargo test` alone tries others.
 const PROPERTIES_BEGIN_AT: &str = "PROPTEST_RNG_SEED=44";
@@ -47,29 +46,19 @@ pub(crate) fn build(steps: &Steps<'_>) -> Result<(), String> {
     steps.run("build", &[&["cargo", "build", "--profile", PROFILE], &PACKAGES[..]].concat())
 }
 
-/// Builds the node and runs every test. On one side are `checks`, the crates' own tests and the crash rig; on the other
-/// the node is built and then driven by clients, which is mostly waiting. An error of `checks` ends only their side.
+/// Builds the node and runs every test, on two sides that take about equally long. One has `checks` and the crates'
+/// own tests. The other builds the node, and has it driven by clients, which is mostly waiting, and then by the
+/// simulator and the crash rig. An error of `checks` ends only their side.
 pub(crate) fn all(steps: &Steps<'_>, checks: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
-    let is_built = OnceLock::new();
-    let driven = || {
-        let (built, _) = steps.beside(|| build(steps), || fetch_peers(steps));
-        if let Err(why) = &built {
-            steps.fail(why);
-        }
-        if *is_built.get_or_init(|| built.is_ok()) {
+    let driven = || match steps.beside(|| build(steps), || fetch_peers(steps)).0 {
+        Ok(()) => {
             drive_together(steps);
-        }
-    };
-    let checked = || {
-        checks()?;
-        workspace(steps);
-        optimised(steps, "sim and fuzz", "*", &[]);
-        if *is_built.wait() {
+            optimised(steps, "sim and fuzz", "*", &[]);
             drive(steps, "crash", &[]);
         }
-        Ok(())
+        Err(why) => steps.fail(&why),
     };
-    steps.beside(driven, checked).1
+    steps.beside(driven, || checks().map(|()| workspace(steps))).1
 }
 
 /// Fetches the clients before the rigs want them. Whatever cannot be had is told of by the tests that miss it.
