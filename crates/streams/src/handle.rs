@@ -93,7 +93,8 @@ impl Handle {
     }
 
     /// As [`Handle::get`], for any key: the instance that has it is asked through the cluster. All instances need
-    /// [`crate::Options::answers_questions`].
+    /// [`crate::Options::answers_questions`]. An instance that has lost a task answers with its old rows until it
+    /// hears of that.
     ///
     /// # Errors
     /// [`Error::Elsewhere`] when no instance has answered within the client's `api_timeout`. Also as [`Handle::get`].

@@ -7,7 +7,8 @@
 //!
 //! The topology decides what is done, here is only how: nothing in this crate knows an operator.
 //!
-//! Every `select!` is `biased`, here and in the client, so that an application in the simulator follows from its seed.
+//! A running application draws no random numbers, so that a simulation follows from its seed: its `select!`s, also
+//! those in the client, are `biased`.
 
 mod active_task;
 mod app;

@@ -87,7 +87,8 @@ pub struct Options {
     /// The fate of a record that cannot be read (`deserialization.exception.handler`).
     pub unreadable: Fate,
     /// The fate of a record for which an operator panics, or whose result cannot be written
-    /// (`processing.exception.handler`, `production.exception.handler`). Nothing that it has changed stays.
+    /// (`processing.exception.handler`). Nothing that it has changed stays. With [`Guarantee::AtLeastOnce`], results
+    /// and changes that were sent since the last commit stay and come again, as after a crash.
     pub failed: Fate,
     /// `store.questions.enable`: whether instances answer each other's [`crate::Handle::ask`].
     pub answers_questions: bool,

@@ -4,6 +4,7 @@
 
 use crate::error::Error;
 use crate::options::Options;
+use crate::questions;
 use client::Client;
 use std::sync::Arc;
 use topology::Topology;
@@ -49,10 +50,14 @@ impl Patterns<'_> {
 
     async fn look(&self) -> Result<Arc<Topology>, Error> {
         let cluster = self.client.refresh_all().await?;
-        // Records that cannot be read would go round for ever.
-        let dead_letters = self.options.unreadable.topic(self.application);
-        let topics =
-            cluster.topics.values().filter(|topic| !topic.internal && Some(&topic.name) != dead_letters.as_ref());
+        // Dead letters would go round for ever, and questions are no input.
+        let [unreadable, failed] =
+            [&self.options.unreadable, &self.options.failed].map(|fate| fate.topic(self.application));
+        let own = [unreadable, failed, Some(questions::topic(self.application))];
+        let topics = cluster
+            .topics
+            .values()
+            .filter(|topic| !topic.internal && !own.iter().flatten().any(|own| *own == topic.name));
         Ok(self.topology.with_topics(topics.map(|topic| &*topic.name)))
     }
 }

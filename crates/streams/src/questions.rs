@@ -8,6 +8,7 @@ use crate::error::Error;
 use crate::handle::read_of_task;
 use crate::topics;
 use crate::worker::Shared;
+use base::ErrorCode;
 use client::{Client, Consumer, ConsumerOptions, OutOfRange, Producer, ProducerOptions, Start, ToSend};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
@@ -20,8 +21,8 @@ pub(crate) const SUFFIX: &str = "-store-questions";
 /// Nobody needs its records for longer than a moment.
 const TOPIC_CONFIGS: [(&str, &str); 3] =
     [("retention.ms", "60000"), ("segment.ms", "60000"), ("message.timestamp.type", "LogAppendTime")];
-/// Questions that wait to be sent; further callers wait for room.
-const UNSENT_MAX: usize = 1_024;
+/// Questions that wait to be sent, and questions that wait for an answer. Further ones are asked later.
+const WAITING_MAX: usize = 1_024;
 /// The pause after an error of the topic.
 const PAUSE: Duration = Duration::from_secs(1);
 /// A record key begins with the asking process, the offset at which it began to read, and a number.
@@ -45,9 +46,14 @@ pub(crate) struct Questions {
 
 impl Questions {
     pub(crate) fn new() -> Questions {
-        let (sender, unsent) = mpsc::channel(UNSENT_MAX);
+        let (sender, unsent) = mpsc::channel(WAITING_MAX);
         Questions { sender, unsent: Mutex::new(unsent) }
     }
+}
+
+/// The name of an application's topic of questions.
+pub(crate) fn topic(application: &str) -> String {
+    format!("{application}{SUFFIX}")
 }
 
 /// Sends this process's questions and answers those of others. Its errors do not stop the application.
@@ -65,7 +71,7 @@ async fn exchange(
     unsent: &mut mpsc::Receiver<Question>,
     client: &Client,
 ) -> Result<Infallible, Error> {
-    let topic = format!("{}{SUFFIX}", shared.application);
+    let topic = topic(&shared.application);
     topics::ensure_single(client, &topic, &TOPIC_CONFIGS, &shared.options).await?;
     let producer =
         Producer::new(client.clone(), ProducerOptions { linger: Duration::ZERO, ..Default::default() }).await?;
@@ -81,9 +87,13 @@ async fn exchange(
             Some(Question { store, key, answer }) = unsent.recv() => {
                 number += 1;
                 let id = [&own[..], &number.to_be_bytes(), store.as_bytes(), &[0], &key].concat();
-                waiting.retain(|_, answer| !answer.is_closed());
-                waiting.insert(id.clone(), answer);
-                to_send.push((id, None));
+                if waiting.len() == WAITING_MAX {
+                    waiting.retain(|_, answer| !answer.is_closed());
+                }
+                if waiting.len() < WAITING_MAX {
+                    waiting.insert(id.clone(), answer);
+                    to_send.push((id, None));
+                }
             }
             polled = consumer.poll() => for records in polled? {
                 records.for_each(&mut |record| {
@@ -101,7 +111,13 @@ async fn exchange(
             },
         }
         for (id, value) in to_send {
-            producer.send(&topic, &ToSend { key: Some(&id), value: value.as_deref(), ..ToSend::default() }).await?;
+            match producer.send(&topic, &ToSend { key: Some(&id), value: value.as_deref(), ..ToSend::default() }).await
+            {
+                Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) => {
+                    tracing::warn!(%error, "a key or a row is too large to go to another instance");
+                }
+                sent => drop(sent?),
+            }
         }
     }
 }

@@ -65,7 +65,7 @@ pub(crate) struct Shared {
     pub(crate) internal: BTreeMap<Arc<str>, Uuid>,
     /// The tasks whose state is up to date in this process.
     pub(crate) running: Mutex<BTreeSet<TaskId>>,
-    /// There if instances answer each other.
+    /// `None` unless [`Options::answers_questions`] is set.
     pub(crate) questions: Option<Questions>,
     pub(crate) counters: Arc<Counters>,
     pub(crate) is_paused: watch::Receiver<bool>,
@@ -250,7 +250,7 @@ impl Worker {
                 }
                 () = self.place.rest_until(wake) => {}
             }
-            // Input that never ends would keep the copies from their turn.
+            // While input is always ready, the `select!` above never comes to the standbys.
             Box::pin(self.standbys.take_arrived(&self.shared)).await?;
             Box::pin(self.work()).await?;
         }
@@ -313,7 +313,10 @@ impl Worker {
         let outcome = self.failures.guard(id, || task.work(&self.shared.topology, globals, now, limit, given_up));
         self.failures.worked(&outcome, task.last);
         let count = outcome?;
-        task.task.advance_wall_clock(globals, now).map_err(|fault| task.failed(fault))?;
+        let written = task.task.output().records().len();
+        let advanced = task.task.advance_wall_clock(globals, now).map_err(|fault| task.failed(fault));
+        self.failures.has_clock_results |= advanced.is_err() || task.task.output().records().len() > written;
+        advanced?;
         self.shared.counters.processed.add(count as u64);
         self.shared.counters.dropped.add(task.task.dropped() - dropped);
         match task.task.cached_changes() > self.shared.options.cache_entries_max {

@@ -512,7 +512,8 @@ async fn records_that_fail_become_dead_letters_and_leave_no_trace() {
     make(&client, "copies").await;
     let define = |builder: &StreamsBuilder| {
         let lines = builder.stream::<String, String>("lines").select_key(|_, _| "all".to_owned());
-        lines.group_by_key().count("counts").to_stream().to("counts-of-words");
+        let letters = lines.group_by_key().aggregate(|| 0_i64, |_, word, sum| sum + word.len() as i64, "letters");
+        letters.to_stream().to("counts-of-words");
         let copy = |_: Option<&String>, word: &String| match word.as_str() {
             "panic" => panic!("as planned"),
             "large" => word.repeat(400_000),
@@ -531,7 +532,7 @@ async fn records_that_fail_become_dead_letters_and_leave_no_trace() {
     let app = App::new("words", define, options).expect("a topology");
     let mut told = BTreeMap::new();
     app.run_until(async { told = counts(&client, "counts-of-words", 6).await }).await.expect("a clean stop");
-    assert_eq!(told["all"], [1, 2, 3, 4, 5, 6]);
+    assert_eq!(told["all"], [2, 4, 6, 9, 11, 13], "the letters of the other words");
     let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
     let (mut dead, mut letters) = (Consumer::new(client, options), Vec::new());
     dead.assign("words-dead", 0, Start::Earliest).await.expect("it was made");

@@ -26,8 +26,8 @@ use tiered::Brought;
 
 /// KIP-1206's mode in which a member never gets more records than it asked for.
 const RECORD_LIMIT: i8 = 1;
-/// How often one request reads tiered storage at most.
-const BRINGS_MAX: usize = 16;
+/// How often one request reads tiered storage at most. It holds all that was read until it is answered.
+const BRINGS_MAX: usize = 8;
 
 /// A partition that a member reads.
 struct Target {
@@ -216,7 +216,7 @@ fn said(request: &ShareFetchRequest<'_>) -> impl Iterator<Item = (Place, Vec<Ack
 async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> Attempt {
     let signal = Arc::new(Signal::default());
     let _watch = Watch { targets: &plan.targets, signal: &signal };
-    let (mut brought, mut brings): (Option<Brought>, usize) = (None, 0);
+    let mut brought: Vec<Brought> = Vec::new();
     loop {
         // Watch first, read second: what happens between the two is then seen by one of them.
         for held in plan.targets.iter().filter_map(|target| target.held.as_ref().ok()) {
@@ -224,14 +224,14 @@ async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> Attempt {
             held.watch(&signal);
         }
         let is_over = broker.clock.monotonic() >= plan.deadline;
-        let has_failed = brought.as_ref().is_some_and(|brought| brought.read.is_err());
-        // What was brought may have gone to another member meanwhile.
-        let may_bring = brings == 0 || (brings < BRINGS_MAX && !is_over && !has_failed);
-        let attempt = Taker::new(broker, plan, brought.as_ref()).take(is_over, may_bring);
+        let has_failed = brought.iter().any(|brought| brought.read.is_err());
+        // Tiered storage is read once in any case. Another member may take those records first, so it is read again
+        // while there is time and the store works.
+        let may_bring = brought.is_empty() || (brought.len() < BRINGS_MAX && !is_over && !has_failed);
+        let attempt = Taker::new(broker, plan, &brought).take(is_over, may_bring);
         if let Some(lacks) = attempt.lacks {
             // Nothing was taken yet.
-            brought = Some(tiered::bring(broker, caller, plan, lacks).await);
-            brings += 1;
+            brought.push(tiered::bring(broker, caller, plan, lacks).await);
             continue;
         }
         if is_over || attempt.is_enough(plan) {

@@ -87,7 +87,7 @@ pub(super) struct Taker<'a> {
     broker: &'a Arc<Broker>,
     plan: &'a Plan,
     /// Records that were fetched from tiered storage for this request.
-    brought: Option<&'a Brought>,
+    brought: &'a [Brought],
     lacks: Cell<Option<(Place, i64)>>,
 }
 
@@ -99,12 +99,12 @@ struct Found {
 }
 
 impl<'a> Taker<'a> {
-    pub(super) fn new(broker: &'a Arc<Broker>, plan: &'a Plan, brought: Option<&'a Brought>) -> Self {
+    pub(super) fn new(broker: &'a Arc<Broker>, plan: &'a Plan, brought: &'a [Brought]) -> Self {
         Self { broker, plan, brought, lacks: Cell::new(None) }
     }
 
     /// Takes records. Before the time `is_over`, none is taken as long as there are fewer bytes than were asked for:
-    /// the member would hold them while it waits. Unless it `may_bring`, records in tiered storage count as not there.
+    /// the member would hold them while it waits. With `may_bring`, it stops at records that are in tiered storage only.
     pub(super) fn take(&self, is_over: bool, may_bring: bool) -> Attempt {
         let plan = self.plan;
         let mut attempt = Attempt { outcomes: Vec::with_capacity(plan.targets.len()), lacks: None, bytes: 0 };
@@ -231,7 +231,7 @@ impl<'a> Taker<'a> {
             let slice = read.slice.filter(|slice| slice.len > 0);
             return Ok(slice.map(|slice| (Source::Here(slice), read.aborted.unwrap_or_default())));
         }
-        let Some(brought) = self.brought.filter(|brought| (brought.place, brought.from) == (place, from)) else {
+        let Some(brought) = self.brought.iter().find(|brought| (brought.place, brought.from) == (place, from)) else {
             self.lacks.set(Some((place, from)));
             return Ok(None);
         };
