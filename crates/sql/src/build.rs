@@ -345,6 +345,8 @@ impl Builder<'_> {
             }
             Flow::Events(events) => {
                 let groups = match group.is_keyed {
+                    // Only aggregations without windows drop records without a value by themselves.
+                    true if group.window.is_some() => events.filter(|_, row| row.is_some()).group_by_key(),
                     true => events.group_by_key(),
                     false => events.group_by(move |_, row| row.as_ref().and_then(&key_of)),
                 };

@@ -77,6 +77,14 @@ SELECT k, WINDOWSTART AS start, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 10 SE
 ? "a" 0 2
 ? "a" 10000 1
 
+# a record without a value changes no window, and opens none
+CREATE STREAM s (k STRING KEY, v INT) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON');
+CREATE TABLE t AS SELECT k, COUNT(*) AS n FROM s WINDOW TUMBLING (SIZE 10 SECONDS) GROUP BY k;
+< s "a" {"v": 1} @1000
+< s "a" null @2000
+< s "b" null @3000
+> T "a" {"N":1} @1000
+
 # a stream with a table
 CREATE STREAM orders (id INT KEY, customer STRING) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON');
 CREATE TABLE customers (name STRING PRIMARY KEY, city STRING) WITH (KAFKA_TOPIC = 'customers', VALUE_FORMAT = 'JSON');
