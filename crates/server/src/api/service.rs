@@ -10,6 +10,7 @@ use net::{ConnContext, Observer, Peer, Reply, SendFile, Service, Warming};
 use protocol::ApiKey;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
 use telemetry::Metrics;
 
 /// One per loop.
@@ -57,14 +58,17 @@ impl Service for NodeService {
         let key = frame.first_chunk::<2>().and_then(|key| ApiKey::from_code(i16::from_be_bytes(*key)));
         let mut reply = dispatch::call(&self.broker, cx, frame);
         if let Some(key) = key.filter(|_| self.broker.throttle.is_on() && !cx.session.is_on_controller_listener()) {
-            let charge = Charge {
+            let mut charge = Charge {
                 broker: Arc::clone(&self.broker),
                 identity: Arc::clone(cx.session.identity()),
                 mute: cx.mute.clone(),
                 key,
-                request_bytes: frame.len(),
+                for_produced: Duration::ZERO,
                 work: self.broker.clock.monotonic().since(started),
             };
+            if key == ApiKey::Produce {
+                charge.count_produced(started, frame.len());
+            }
             reply = charge.to(reply);
         }
         measured(Arc::clone(&self.broker), (key.map(ApiKey::code), started), reply)

@@ -105,12 +105,24 @@ pub(crate) struct Charge {
     pub(crate) identity: Arc<Identity>,
     pub(crate) mute: Mute,
     pub(crate) key: ApiKey,
-    pub(crate) request_bytes: usize,
+    /// The wait for the bytes of a Produce. It began when they arrived.
+    pub(crate) for_produced: Duration,
     /// How long it has held its event loop.
     pub(crate) work: Duration,
 }
 
 impl Charge {
+    /// Counts the bytes of a Produce as they arrive. Its answer waits for the disk, and until then the connection's
+    /// next requests would be taken beyond the quota.
+    pub(crate) fn count_produced(&mut self, now: Monotonic, bytes: usize) {
+        let (user, client_id) = (self.identity.principal.borrowed().name, self.identity.client_id.as_str());
+        let meters = &self.broker.throttle.meters;
+        self.for_produced = meters.lock().record(now, Quota::ProducerByteRate, user, client_id, bytes as f64);
+        if !self.for_produced.is_zero() {
+            self.mute.extend(self.for_produced);
+        }
+    }
+
     /// Counts the request once its answer is there, and lets the client wait for that.
     pub(crate) fn to(mut self, reply: Reply) -> Reply {
         match reply {
@@ -159,7 +171,6 @@ impl Charge {
         let mut count = |quota, amount| meters.record(now, quota, user, client_id, amount);
         let for_time = count(Quota::RequestPercentage, self.work.as_secs_f64() * 100.0);
         let for_rest = match self.key {
-            ApiKey::Produce => count(Quota::ProducerByteRate, self.request_bytes as f64),
             ApiKey::Fetch | ApiKey::ShareFetch => {
                 count(Quota::ConsumerByteRate, answer.as_ref().map_or(0, |answer| answer.wire_len()) as f64)
             }
@@ -168,13 +179,16 @@ impl Charge {
         };
         drop(meters);
         let wait = for_time.max(for_rest);
-        if wait.is_zero() {
+        let told = wait.max(self.for_produced);
+        if told.is_zero() {
             return;
         }
         self.broker.metrics.throttled.add(1);
-        self.mute.extend(wait);
+        if !wait.is_zero() {
+            self.mute.extend(wait);
+        }
         if let Some(answer) = answer {
-            answer.tell_throttle_time(wait);
+            answer.tell_throttle_time(told);
         }
     }
 }

@@ -4,10 +4,13 @@ use super::{Driven, format};
 use base::ErrorCode;
 use net::Reply;
 use protocol::frame::encode_request;
+use protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
-use protocol::wire::{Encode, Request};
+use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::wire::{Encode, Records, Request};
+use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::sync::Arc;
 use std::task::{Context, Waker};
 use storage::FaultyMemDisk;
@@ -116,4 +119,26 @@ async fn a_session_is_told_of_a_deleted_topic_at_once_and_then_waits() {
     });
     let again = FetchRequest { session_id, session_epoch: 1, ..fetch(&[], 500) };
     assert!(session_id != 0 && driven.waits(11, &again));
+}
+
+/// Bytes counted only when they were on disk. While a sync was slow, a client with many requests in flight wrote 1.4
+/// times its quota.
+#[tokio::test]
+async fn records_count_against_a_quota_while_they_wait_for_their_sync() {
+    let mut driven = with_a_confirmed_record();
+    let entity = EntityData { entity_type: "client-id".into(), entity_name: None, ..EntityData::default() };
+    let ops = vec![OpData { key: "producer_byte_rate".into(), value: 1_000.0, ..OpData::default() }];
+    let entries = vec![EntryData { entity: vec![entity], ops, ..EntryData::default() }];
+    let limit = AlterClientQuotasRequest { entries, ..AlterClientQuotasRequest::default() };
+    assert_eq!(driven.ask(1, &limit, |response| response.entries[0].error_code), 0);
+    let produce = |bytes: usize, acks| {
+        let mut batch = BatchBuilder::new(BatchOptions::default());
+        batch.append(&NewRecord { value: Some(&vec![7; bytes]), ..NewRecord::default() });
+        let data = PartitionProduceData { records: Records::Bytes(batch.build().into()), ..Default::default() };
+        let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..TopicProduceData::default() };
+        ProduceRequest { acks, timeout_ms: 30_000, topic_data: vec![topic], ..ProduceRequest::default() }
+    };
+    assert!(driven.waits(9, &produce(50_000, -1)));
+    let wait_ms = driven.ask(9, &produce(1, 1), |response| response.throttle_time_ms);
+    assert!((40_000..41_000).contains(&wait_ms), "{wait_ms}");
 }
