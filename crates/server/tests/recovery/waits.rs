@@ -9,6 +9,9 @@ use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteR
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::messages::write_txn_markers_request::{
+    WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
+};
 use protocol::wire::{Encode, Records, Request};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::sync::Arc;
@@ -141,4 +144,17 @@ async fn records_count_against_a_quota_while_they_wait_for_their_sync() {
     assert!(driven.waits(9, &produce(50_000, -1)));
     let wait_ms = driven.ask(9, &produce(1, 1), |response| response.throttle_time_ms);
     assert!((40_000..41_000).contains(&wait_ms), "{wait_ms}");
+}
+
+/// The answer had a code of group coordinators. Upon such a code a coordinator of Kafka 4.4.0 never sends the marker
+/// again, and its transaction never ends (seen in a takeover with kills).
+#[tokio::test]
+async fn a_marker_for_groups_that_are_not_here_yet_is_to_be_sent_again() {
+    let (name, partition_indexes) = ("__consumer_offsets".into(), vec![0]);
+    let topics = vec![WritableTxnMarkerTopic { name, partition_indexes, ..WritableTxnMarkerTopic::default() }];
+    let markers = vec![WritableTxnMarker { topics, ..WritableTxnMarker::default() }];
+    let request = WriteTxnMarkersRequest { markers, ..WriteTxnMarkersRequest::default() };
+    let code =
+        with_a_confirmed_record().ask(1, &request, |answer| answer.markers[0].topics[0].partitions[0].error_code);
+    assert_eq!(code, ErrorCode::NotLeaderOrFollower.code());
 }

@@ -37,8 +37,25 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &WriteTxnMa
                 break;
             }
         }
-        caller.later(&response(&request, writing.codes().into_iter()))
+        caller.later(&response(&request, writing.codes().into_iter().map(understood)))
     }))
+}
+
+/// A coordinator of Kafka sends a marker again after a few codes only. Upon any other that could pass, such as
+/// COORDINATOR_LOAD_IN_PROGRESS, it leaves the transaction open for good.
+fn understood(code: ErrorCode) -> ErrorCode {
+    use ErrorCode::{
+        KafkaStorageError, NotEnoughReplicas, NotEnoughReplicasAfterAppend, RequestTimedOut, UnknownTopicOrPartition,
+    };
+    match code {
+        KafkaStorageError
+        | NotEnoughReplicas
+        | NotEnoughReplicasAfterAppend
+        | RequestTimedOut
+        | UnknownTopicOrPartition => code,
+        _ if code.is_retriable() => ErrorCode::NotLeaderOrFollower,
+        _ => code,
+    }
 }
 
 fn markers_of<'a>(marker: &'a WritableTxnMarker<'_>) -> impl Iterator<Item = Marker> + 'a {
