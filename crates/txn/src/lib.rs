@@ -157,8 +157,11 @@ impl Transactions {
     }
 
     /// Looks at an id again when its transaction has been open for long enough.
-    fn watch(&self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
-        if let Some(at) = self.entries.get(id).and_then(Entry::times_out_at) {
+    fn watch(&mut self, now: Now, id: &TransactionalId, effects: &mut Effects<Transactions>) {
+        let Some(entry) = self.entries.get_mut(id) else { return };
+        // A start in the future comes from a clock that was put back, or from a coordinator whose clock is ahead.
+        entry.started = entry.started.min(now.wall);
+        if let Some(at) = entry.times_out_at() {
             let left = at.millis_since(now.wall).max(0);
             effects.wake(Timer::Id(TransactionalId::clone(id)), now.mono.plus_millis(left));
         }

@@ -317,6 +317,25 @@ fn a_transaction_that_is_open_for_too_long_is_aborted_and_its_producer_goes_on()
     }
 }
 
+/// It stayed open, and held up all readers of committed records, for as long as the clock was put back.
+#[test]
+fn a_transaction_times_out_although_the_clock_was_put_back() {
+    for reloads in [false, true] {
+        let mut world = World::new(2);
+        let it = world.init("tx", None).unwrap();
+        world.add(it, &[("t", 0)]).unwrap();
+        world.now.wall = world.now.wall.plus_millis(-3_600_000);
+        if reloads {
+            world.reload();
+        }
+        world.pass(59_999);
+        assert_eq!(world.state(), State::Ongoing);
+        world.pass(1);
+        world.pass(60_000);
+        assert_eq!(world.state(), State::PrepareAbort);
+    }
+}
+
 #[test]
 fn a_coordinator_that_takes_over_goes_on_telling() {
     let mut world = World::new(2);
