@@ -206,5 +206,6 @@ impl Application {
 
 /// Whether an application may end with this error: the cluster did not answer while it began or left.
 fn is_of_an_absent_cluster(error: &streams::Error) -> bool {
-    matches!(error, streams::Error::Client(error) if error.is_retriable() || matches!(error, client::Error::Deadline { .. }))
+    let streams::Error::Client(error) = error else { return false };
+    error.is_retriable() || matches!(error, client::Error::Deadline { .. } | client::Error::Advertised(_))
 }

@@ -287,7 +287,8 @@ impl Model {
                 continue;
             }
             self.check_order(view);
-            if metadata::is_internal_topic(&view.partition.topic) {
+            // A streams application deletes what it has regrouped, and does not tell the model.
+            if metadata::is_internal_topic(&view.partition.topic) || view.partition.topic.ends_with("-repartition") {
                 continue;
             }
             let key = (view.topic_id, view.partition.partition.0);

@@ -72,15 +72,16 @@ impl Error {
     /// without it, or a broker did not answer in time.
     pub(crate) fn is_passing(&self) -> bool {
         use ErrorCode::{
-            FencedMemberEpoch, IllegalGeneration, InvalidProducerEpoch, InvalidProducerIdMapping, InvalidTxnState,
-            OutOfOrderSequenceNumber, ProducerFenced, RebalanceInProgress, StaleMemberEpoch, TransactionAbortable,
-            TransactionCoordinatorFenced, UnknownMemberId, UnknownProducerId,
+            FencedInstanceId, FencedMemberEpoch, IllegalGeneration, InvalidProducerEpoch, InvalidProducerIdMapping,
+            InvalidTxnState, OutOfOrderSequenceNumber, ProducerFenced, RebalanceInProgress, StaleMemberEpoch,
+            TransactionAbortable, TransactionCoordinatorFenced, UnknownMemberId, UnknownProducerId,
         };
         let Error::Client(error) = self else { return false };
         let is_replaced = matches!(
             error.code(),
             Some(
                 TransactionCoordinatorFenced
+                    | FencedInstanceId
                     | FencedMemberEpoch
                     | IllegalGeneration
                     | InvalidProducerEpoch

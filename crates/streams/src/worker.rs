@@ -167,6 +167,7 @@ impl Worker {
                 Err(error) if self.failures.recovers_from(&error) => {
                     tracing::warn!(%error, "thread {} goes on from its last commit", self.number);
                     self.forget_tasks();
+                    self.place.recover(&error);
                     self.shared.counters.recoveries.add(1);
                     self.is_interrupted = true;
                     tokio::time::sleep(RECOVERY_PAUSE).await;

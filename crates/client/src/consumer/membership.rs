@@ -133,6 +133,11 @@ impl Membership {
         }
     }
 
+    /// Makes the next join that of a new member. A static one then takes the place of whoever has its instance id.
+    pub fn forget_id(&mut self) {
+        self.member.clear();
+    }
+
     /// Another assignor for the next time that it joins, where the words for the leader have changed.
     pub fn set_assignor(&mut self, assignor: Box<dyn Assignor>) {
         self.assignor = assignor;

@@ -171,6 +171,14 @@ impl Place {
         }
     }
 
+    /// A late JoinGroup of this process's killed predecessor may have taken the place. No other process can have its
+    /// instance id, so the thread joins as a new member.
+    pub(super) fn recover(&mut self, error: &Error) {
+        if matches!(error, Error::Client(error) if error.code() == Some(ErrorCode::FencedInstanceId)) {
+            self.membership.forget_id();
+        }
+    }
+
     /// Leaves the group, so that others need not wait for the end of its session.
     pub(super) async fn leave(self) -> Result<(), Error> {
         if let Some(mut streams) = self.streams {
