@@ -27,6 +27,8 @@ struct Batch {
     acks: i16,
     /// It was sent before.
     is_retry: bool,
+    /// No record of its partition was known when it was made.
+    is_first: bool,
     /// How often the process had ended when it was made.
     ends_before: u64,
     /// Of the disks' shortages of room, when it was made.
@@ -123,6 +125,7 @@ impl Producer {
             bytes: builder.build(),
             acks: self.acks,
             is_retry: false,
+            is_first: cx.model.log(key).seen_end() == 0,
             ends_before: cx.model.seen.ends(),
             shortages_mark: cx.model.shortages.mark(),
         })
@@ -213,14 +216,16 @@ impl Producer {
     /// - The batch was refused for want of room: a producer that is not known yet may begin with any sequence, also
     ///   with that of the next batch.
     /// - Leaders have changed: the first of two batches was refused by one that did not lead yet, and the second was
-    ///   taken, for the same reason.
+    ///   taken, for the same reason. A new tiered partition does the same while it looks for its records in the store.
     fn out_of_order(&mut self, cx: &mut Cx<'_>, batch: Batch, answer: &PartitionProduceResponse<'_>) {
         let earlier = self.again.iter().any(|before| before.key == batch.key && before.values[0] < batch.values[0]);
         // Of a topic that is to be removed batches are given up.
         let is_doomed = cx.model.log(batch.key).is_doomed;
         let was_refused = batch.is_retry && cx.model.shortages.has_been_since(batch.shortages_mark);
         let is_forgotten = batch.is_retry && cx.model.seen.ends() > batch.ends_before;
-        if !earlier && batch.acks == -1 && !is_doomed && !was_refused && !cx.model.is_damaged && !cx.is_cluster {
+        let came_too_early = cx.is_tiered && batch.is_retry && batch.is_first;
+        let is_excused = is_doomed || was_refused || came_too_early;
+        if !earlier && batch.acks == -1 && !is_excused && !cx.model.is_damaged && !cx.is_cluster {
             if is_forgotten {
                 cx.model.log(batch.key).assume_written(&batch.values);
             } else {

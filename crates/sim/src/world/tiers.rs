@@ -18,6 +18,9 @@ const LEAP_MS: u64 = 300_000;
 const LEAPS: u64 = 24 * 3_600_000 / LEAP_MS;
 /// Turns that the nodes have after each: a copy takes some tens.
 const TURNS: u64 = 60;
+/// Turns after two leaps in a row of every 32. A leap breaks off the copies under way, and deleting what they have left
+/// takes turns, too: with short windows only, several partitions may never get any further.
+const LONG_TURNS: u64 = 400;
 const TURN_MS: u64 = 10;
 
 /// The configs of a tiered topic that keeps nothing on the disk that is in the store.
@@ -52,7 +55,7 @@ impl World {
                 store.set_faults(StoreFaults::default());
             }
             self.pass(LEAP_MS).await;
-            for _ in 0..TURNS {
+            for _ in 0..if leap % 32 < 2 { LONG_TURNS } else { TURNS } {
                 self.turn().await;
                 self.pass(TURN_MS).await;
             }
