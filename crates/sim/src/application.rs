@@ -14,14 +14,15 @@ use crate::trace::Trace;
 use base::{SeededRng, Uuid};
 use client::{Client, ClientOptions};
 use std::cell::RefCell;
+use std::path::PathBuf;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Waker};
 use std::time::Duration;
 use streams::topology::StreamsBuilder;
 use streams::{App, GroupProtocol, Guarantee, Handle, StateOn};
-use testing::Scratch;
 use tokio::sync::watch;
 use tokio::task::LocalSet;
 use witness::{COUNTS, STORE, WORDS, Witness};
@@ -81,13 +82,24 @@ impl<T: 'static> Process<T> {
 /// A machine that the application runs on.
 struct Instance {
     process: Option<Process<Result<(), streams::Error>>>,
-    folder: Scratch,
+    folder: PathBuf,
+}
+
+impl Drop for Instance {
+    fn drop(&mut self) {
+        self.process = None;
+        // A folder that stays does no harm to later runs, which remove it first.
+        drop(std::fs::remove_dir_all(&self.folder));
+    }
 }
 
 impl Instance {
     /// A machine with an empty disk. The library would draw the id of its process from the system.
     fn new(rng: &mut SeededRng) -> Instance {
-        let folder = Scratch::new("sim-state");
+        static MADE: AtomicU64 = AtomicU64::new(0);
+        let name = format!("thalweg-sim-{}-{}", std::process::id(), MADE.fetch_add(1, Ordering::Relaxed));
+        let folder = std::env::temp_dir().join(name);
+        drop(std::fs::remove_dir_all(&folder));
         let own = folder.join(NAME).join("0");
         let written = std::fs::create_dir_all(&own)
             .and_then(|()| std::fs::write(own.join("process"), Uuid::random(rng).to_string()));
@@ -166,7 +178,7 @@ impl Application {
     }
 
     fn start(&mut self, at: usize, between: &Between) {
-        let options = streams::Options { state_dir: self.instances[at].folder.to_path_buf(), ..self.options.clone() };
+        let options = streams::Options { state_dir: self.instances[at].folder.clone(), ..self.options.clone() };
         let app = App::new(NAME, count_words, options).expect("the topology is sound");
         self.handle.replace(Some(app.handle()));
         let program = async |client, mut stop: watch::Receiver<bool>| {
