@@ -8,7 +8,7 @@ use client::{Producer, ToSend};
 use record::Header;
 use topology::Headers;
 
-/// What becomes of a record that cannot be read or processed.
+/// The fate of a record that cannot be read or processed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Fate {
     /// It goes to this topic (`errors.dead.letter.queue.topic.name`), which is made with the first one. `None` is the

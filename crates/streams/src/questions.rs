@@ -18,7 +18,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 
 /// The end of the topic's name, which begins with the application's id.
 pub(crate) const SUFFIX: &str = "-store-questions";
-/// Nobody needs its records for longer than a moment.
+/// Its records are needed for a moment only.
 const TOPIC_CONFIGS: [(&str, &str); 3] =
     [("retention.ms", "60000"), ("segment.ms", "60000"), ("message.timestamp.type", "LogAppendTime")];
 /// Questions that wait to be sent, and questions that wait for an answer. Further ones are asked later.

@@ -107,7 +107,7 @@ impl Plan {
         Ok((plans, running))
     }
 
-    /// Nodes 1, 2 and so on of a cluster with a quorum that nodes join and leave. Each says when it is formatted how it begins.
+    /// Nodes of a cluster with a quorum that nodes join and leave. Each says when it is formatted how it begins.
     #[must_use]
     pub fn joining(plans: Vec<Plan>) -> Vec<Plan> {
         let server = |plan: &Plan| format!("{}:{}", plan.host, plan.controller_port);

@@ -133,7 +133,7 @@ impl Membership {
         }
     }
 
-    /// Makes the next join that of a new member. A static one then takes the place of whoever has its instance id.
+    /// Makes the next join that of a new member. A static one then replaces the member that has its instance id.
     pub fn forget_id(&mut self) {
         self.member.clear();
     }

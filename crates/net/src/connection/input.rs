@@ -341,7 +341,7 @@ fn read_records(
     Poll::Ready(Ok(all))
 }
 
-/// Reads what the kernel has decrypted. A short read does not show that the socket is empty: it may end before an alert.
+/// Reads what the kernel has decrypted. A short read may end before an alert, so the socket need not be empty then.
 fn read_opened(socket: &TcpStream, room: &mut Limit<&mut Vec<u8>>, cx: &mut Context<'_>) -> Poll<io::Result<usize>> {
     loop {
         ready!(socket.poll_read_ready(cx))?;

@@ -76,7 +76,7 @@ impl Below {
         Below { stream, ahead: Vec::new(), from: 0, record: None }
     }
 
-    /// A socket that reads one record at a time, so that the requests behind a handshake stay in the kernel.
+    /// A socket that reads one record at a time, so that the requests after a handshake stay in the kernel.
     pub(crate) fn by_records(stream: TcpStream) -> Below {
         Below { record: Some(RecordCursor::default()), ..Below::new(stream) }
     }

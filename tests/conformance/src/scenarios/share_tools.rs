@@ -1,4 +1,4 @@
-//! Kafka's console share consumer and its tool for share groups. What is expected here is what Kafka 4.4.0 does:
+//! Kafka's console share consumer and its tool for share groups. The expectations are those of Kafka 4.4.0:
 //! the scenario passes with `THALWEG_CONFORMANCE_TARGET=kafka`.
 
 use super::group_tools::{contains, words};

@@ -89,7 +89,7 @@ async fn a_client_that_asks_for_new_keys_is_not_left_waiting() {
     .await;
 }
 
-/// The kernel can only take over if rustls has read the handshake and nothing behind it.
+/// The kernel can only take over if rustls has read the handshake and nothing after it.
 #[tokio::test]
 async fn a_socket_is_read_a_record_at_a_time() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.expect("a port");

@@ -104,7 +104,7 @@ impl<'a> Taker<'a> {
     }
 
     /// Takes records. Before the time `is_over`, none is taken as long as there are fewer bytes than were asked for:
-    /// the member would hold them while it waits. With `may_bring`, it stops at records that are in tiered storage only.
+    /// the member would hold them while it waits. With `may_bring`, it stops at records that are only tiered.
     pub(super) fn take(&self, is_over: bool, may_bring: bool) -> Attempt {
         let plan = self.plan;
         let mut attempt = Attempt { outcomes: Vec::with_capacity(plan.targets.len()), lacks: None, bytes: 0 };
