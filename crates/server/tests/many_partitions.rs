@@ -239,8 +239,8 @@ fn check(what: &str, value: f64, max: f64) {
     assert!(value <= max, "{what}: {value}, {max} are allowed");
 }
 
-/// `parking_lot` allocates a table for the whole process when threads first wait for a lock, which is a matter of luck.
-/// After this it has one that is large enough.
+/// `parking_lot` allocates one table for the process when threads first wait for a lock. That moment varies, so the
+/// table is allocated here, before anything is measured.
 fn allocate_lock_table() {
     const THREADS: usize = 64;
     let all_have_waited = Barrier::new(THREADS);

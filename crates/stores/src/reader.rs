@@ -243,7 +243,7 @@ impl Reader {
     /// comes even when it is larger (KIP-74).
     ///
     /// # Errors
-    /// Those of the store, and damage, if they keep the first batch from being read. Later ones shorten the result.
+    /// When the store fails, or the segment is damaged, within the first batch. A later fault shortens the result.
     pub async fn read(
         self: &Arc<Self>,
         copied: &Copied,

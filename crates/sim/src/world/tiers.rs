@@ -18,8 +18,8 @@ const LEAP_MS: u64 = 300_000;
 const LEAPS: u64 = 24 * 3_600_000 / LEAP_MS;
 /// Turns that the nodes have after each: a copy takes some tens.
 const TURNS: u64 = 60;
-/// Turns after two leaps in a row of every 32. A leap breaks off the copies under way, and deleting what they have left
-/// takes turns, too: with short windows only, several partitions may never get any further.
+/// Turns after the first two of every 32 leaps. A leap breaks off copies, and deleting their remains takes turns too.
+/// With short windows only, some partitions never finish a copy.
 const LONG_TURNS: u64 = 400;
 const TURN_MS: u64 = 10;
 

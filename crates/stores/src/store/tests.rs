@@ -123,8 +123,8 @@ fn a_copy_without_its_manifest_is_none() {
     });
 }
 
-/// One chunk that failed made the whole read fail. Over a store that fails now and then, a read of many chunks hardly
-/// ever succeeded, and its consumer stood still (found by the simulator).
+/// A read used to fail as a whole when any of its chunks failed. A consumer of a store with occasional faults then
+/// stood still (found by the simulator).
 #[test]
 fn a_read_gives_the_batches_before_a_chunk_that_fails() {
     run(async {
