@@ -281,10 +281,14 @@ impl Controller {
 
     /// This controller is the active one now. It has heard of no broker yet, so each gets a whole session, but for its
     /// `own`: they live in one process, and an earlier one has ended.
-    pub fn begin_sessions(&mut self, now: Monotonic, own: NodeId) {
-        let until = now.plus_millis(self.settings.session_timeout_ms);
+    ///
+    /// `predecessor` is the node of the last active controller, with the time when the quorum last heard from it. The
+    /// session of its broker began then: else the time of the election would be added to that of a silent host.
+    pub fn begin_sessions(&mut self, now: Monotonic, own: NodeId, predecessor: Option<(NodeId, Monotonic)>) {
+        let begun = |node| predecessor.filter(|(last, _)| *last == node).map_or(now, |(_, heard_at)| heard_at);
+        let until = |node| begun(node).plus_millis(self.settings.session_timeout_ms);
         let serving = self.image.brokers().filter(|broker| !broker.is_fenced() && broker.node() != own);
-        self.sessions = serving.map(|broker| (broker.node(), until)).collect();
+        self.sessions = serving.map(|broker| (broker.node(), until(broker.node()))).collect();
         self.heard.clear();
         self.read_up_to.clear();
         self.leaving.clear();

@@ -171,7 +171,7 @@ impl MetadataQuorum {
         for entry in &inner.pending {
             inner.controller.apply(&entry.record);
         }
-        inner.controller.begin_sessions(self.around.clock.monotonic(), self.node);
+        inner.controller.begin_sessions(self.around.clock.monotonic(), self.node, inner.quorum.last_leader());
         if !inner.quorum.is_alone() {
             tracing::info!(%epoch, "this node's controller is the active one now");
         }

@@ -247,6 +247,8 @@ pub struct Quorum {
     /// A candidate counts on the vote of this node, by a record that this node does not have, and lacks records that
     /// this node has. So neither can lead but this one.
     is_needed: bool,
+    /// The last leader that has responded to this node, and when anything last came from it.
+    last_leader: Option<(NodeId, Monotonic)>,
     /// The newest snapshot, for replicas whose log ends before this one begins.
     snapshot: Option<SnapshotId>,
     #[cfg(test)]
@@ -271,6 +273,7 @@ impl Quorum {
             wall: Timestamp(0),
             correlation: 0,
             is_needed: false,
+            last_leader: None,
             settings,
             state,
             log,
@@ -287,6 +290,12 @@ impl Quorum {
     pub fn step(&mut self, now: Monotonic, wall: Timestamp, input: Input, out: &mut Vec<Output>) {
         self.now = self.now.max(now);
         self.wall = wall;
+        if let (Input::Asked { from, .. } | Input::Answered { from, .. }, Some((leader, heard_at))) =
+            (&input, &mut self.last_leader)
+            && from == leader
+        {
+            *heard_at = self.now;
+        }
         match input {
             Input::Tick => self.on_tick(out),
             Input::Asked { from, id, request } => self.on_asked(from, id, request, out),
@@ -376,6 +385,12 @@ impl Quorum {
     #[must_use]
     pub fn leader(&self) -> Option<NodeId> {
         self.state.leader.filter(|leader| *leader != self.me() || self.is_leader())
+    }
+
+    /// The last leader that this node has followed since its start, and when it last heard from that node.
+    #[must_use]
+    pub fn last_leader(&self) -> Option<(NodeId, Monotonic)> {
+        self.last_leader
     }
 
     /// Whether this node is the leader.

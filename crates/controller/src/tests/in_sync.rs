@@ -263,12 +263,23 @@ fn a_broker_that_does_not_come_back_is_forgotten() {
 fn a_new_controller_gives_each_broker_a_whole_session_and_fences_those_that_stay_silent() {
     let mut rig = rig();
     let now = Monotonic(0).plus_millis(50_000);
-    rig.controller.begin_sessions(now, NodeId(1));
+    rig.controller.begin_sessions(now, NodeId(1), None);
     assert!(rig.controller.tick(now.plus_millis(8_999), NodeId(1)).is_empty());
     let records = rig.controller.tick(now.plus_millis(9_000), NodeId(1));
     rig.commit(Decision { records, reply: () });
     let now = partition(&rig);
     assert_eq!((now.leader, ids(&now.isr)), (NodeId(1), vec![1]), "its own broker lives as it does");
+}
+
+#[test]
+fn the_broker_beside_a_silent_controller_gets_no_new_session_from_its_successor() {
+    let mut rig = rig();
+    let at = |ms| Monotonic(0).plus_millis(ms);
+    rig.controller.begin_sessions(at(50_000), NodeId(1), Some((NodeId(2), at(48_000))));
+    assert!(rig.controller.tick(at(56_999), NodeId(1)).is_empty());
+    let records = rig.controller.tick(at(57_000), NodeId(1));
+    rig.commit(Decision { records, reply: () });
+    assert_eq!(ids(&partition(&rig).isr), [1, 3]);
 }
 
 /// Seen beside brokers of Apache Kafka, which send a heartbeat every 2 s: one that came late cost them their

@@ -169,6 +169,14 @@ impl Quorum {
         self.now.plus(timeout).plus(jitter)
     }
 
+    /// The time of an election if the leader is silent from now on. All followers get a record at the same moment, so
+    /// they take turns: two candidates at once would both wait for the vote of the silent one.
+    pub(super) fn silence_deadline(&self) -> Monotonic {
+        let turn = self.voter_states.keys().position(|node| *node == self.me()).unwrap_or(0);
+        let timing = self.settings.timing;
+        self.now.plus(timing.fetch_timeout + timing.succession * u32::try_from(turn).unwrap_or(0))
+    }
+
     /// Changes the election state, and has it written to disk when it is new.
     fn set_election_state(
         &mut self,
@@ -286,6 +294,13 @@ impl Quorum {
         let pre_vote = request.pre_vote;
         let response = VoteResponse { epoch: self.state.epoch, leader: self.leader(), granted, pre_vote };
         out.push(Output::Respond { request: id, response: Response::Vote(response) });
+        // The other node denied a pre-vote while it still counted on the leader. Now it does not, and cannot win itself.
+        if let Role::Campaigning { pre_vote: true, votes, .. } = &mut self.role
+            && (request.pre_vote && !up_to_date)
+            && votes.denied.remove(&from)
+        {
+            self.send_vote_requests(out);
+        }
     }
 
     /// KIP-996: a node that hears from the leader grants no pre-vote. So one voter that has lost the leader cannot

@@ -177,7 +177,7 @@ impl Quorum {
         let is_leaders = response.epoch == self.state.epoch && response.leader == Some(from);
         let timing = self.settings.timing;
         let now = self.now;
-        let may_lead = self.may_lead();
+        let (may_lead, deadline) = (self.may_lead(), self.silence_deadline());
         if let Role::Unattached { deadline } = &mut self.role
             && !may_lead
         {
@@ -197,8 +197,8 @@ impl Quorum {
             return self.take_role(Role::Unattached { deadline: now.plus(timing.pause) }, out);
         }
         following.fetched = true;
-        self.is_needed = false;
-        following.deadline = now.plus(timing.fetch_timeout);
+        following.deadline = deadline;
+        (self.is_needed, self.last_leader) = (false, Some((from, now)));
         if let Some(snapshot) = response.snapshot {
             following.loading = Some(snapshot);
             return out.push(Output::Load { from, snapshot });

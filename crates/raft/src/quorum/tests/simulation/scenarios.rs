@@ -326,3 +326,26 @@ fn newest_log_of_an_observer(seed: u64) -> bool {
 fn kip_853_an_observer_leads_when_only_it_can() {
     assert!((0..40).filter(|seed| newest_log_of_an_observer(*seed)).count() > 5);
 }
+
+/// Both followers had their last response at the same moment. They used to stand for election together, and then each
+/// waited a whole election timeout for the vote of the silent leader.
+#[test]
+fn a_silent_leader_is_replaced_soon_after_the_fetch_timeout() {
+    for seed in 0..60 {
+        let mut simulation = Simulation::new(seed, 3, 0, None);
+        simulation.run_for(10_000);
+        let silent = simulation.leader().unwrap();
+        let others = || (1..=3).filter(move |id| *id != silent);
+        // In every other run one follower lacks the last record.
+        let behind = others().nth((seed % 4) as usize).filter(|_| seed % 4 < 2);
+        simulation.cut.extend(behind.map(|behind| (silent, behind)));
+        simulation.append(silent);
+        simulation.run_for(20);
+        simulation.cut.extend(others().flat_map(|other| [(silent, other), (other, silent)]));
+        simulation.run_for(2_300);
+        let quorums = others().filter_map(|id| simulation.nodes[&id].quorum.as_ref());
+        let leaders: Vec<_> = quorums.filter(|quorum| quorum.is_leader()).collect();
+        assert_eq!(leaders.len(), 1, "seed {seed}");
+        assert_eq!(leaders[0].last_leader().map(|(node, _)| node), Some(NodeId(silent)), "seed {seed}");
+    }
+}
