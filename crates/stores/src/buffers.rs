@@ -10,7 +10,7 @@ use std::sync::Arc;
 /// Buffers that wait for their next use. More are given back to the allocator.
 const SPARE_MAX: usize = 2;
 /// The allocator is good at smaller buffers.
-const KEPT_FROM_BYTES: usize = 256 << 10;
+pub(crate) const KEPT_FROM_BYTES: usize = 256 << 10;
 
 /// The spare buffers of a store.
 #[derive(Debug, Default)]

@@ -9,6 +9,7 @@ mod buffers;
 mod cache;
 mod cipher;
 mod faulty;
+mod folder;
 mod http;
 mod reader;
 mod settings;

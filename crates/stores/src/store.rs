@@ -3,6 +3,7 @@
 use crate::backends;
 use crate::buffers::Buffers;
 use crate::cipher::{ADDED_BYTES, Cipher, Keys};
+use crate::folder;
 use crate::settings::{Backend, StoreSettings};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
@@ -11,7 +12,6 @@ use object_store::{GetOptions, GetResult, GetResultPayload, ObjectStore, ObjectS
 use record::BatchHeader;
 use std::io;
 use std::ops::Range;
-use std::os::unix::fs::FileExt;
 use std::sync::Arc;
 use std::time::Duration;
 use tiers::layout::{self, BadObject, Chunks, Indexes, Manifest, object_key};
@@ -242,8 +242,7 @@ impl Store {
                 let source = BadObject::Chunk(format!("it has the bytes {:?} of {range:?}", found.range));
                 return Err(Fault::Damaged { key: key.clone(), source });
             }
-            let buffer = self.buffers.take(usize::try_from(range.end - range.start).unwrap_or(usize::MAX));
-            fill(buffer, found).await.map(|buffer| self.buffers.share(buffer))
+            fill(Arc::clone(&self.buffers), found).await
         };
         in_time(read).await
     }
@@ -309,18 +308,19 @@ impl Store {
     }
 }
 
-/// Reads what a store has found into a buffer of just that size.
+/// Reads what a store has found into one of the buffers.
 #[expect(clippy::disallowed_methods, reason = "a folder is read on the threads that object_store uses for it too")]
-async fn fill(mut buffer: Vec<u8>, found: GetResult) -> Result<Vec<u8>, Fault> {
+async fn fill(buffers: Arc<Buffers>, found: GetResult) -> Result<Bytes, Fault> {
+    let len = usize::try_from(found.range.end - found.range.start).unwrap_or(usize::MAX);
     let failed = |why: &dyn std::fmt::Display| Fault::Unavailable(format!("{}: {why}", found.meta.location));
     match found.payload {
         GetResultPayload::File(file, _) => {
             let start = found.range.start;
-            let read = tokio::task::spawn_blocking(move || file.read_exact_at(&mut buffer, start).map(|()| buffer));
+            let read = tokio::task::spawn_blocking(move || folder::read(&file, start, len, &buffers));
             read.await.map_err(|error| failed(&error))?.map_err(|error| failed(&error))
         }
         GetResultPayload::Stream(mut pieces) => {
-            let mut filled = 0;
+            let (mut buffer, mut filled) = (buffers.take(len), 0);
             while let Some(piece) = pieces.try_next().await? {
                 let room = buffer.get_mut(filled..filled + piece.len());
                 room.ok_or_else(|| failed(&"more bytes came than were asked for"))?.copy_from_slice(&piece);
@@ -329,7 +329,7 @@ async fn fill(mut buffer: Vec<u8>, found: GetResult) -> Result<Vec<u8>, Fault> {
             if filled < buffer.len() {
                 return Err(failed(&format!("{filled} bytes came of {}", buffer.len())));
             }
-            Ok(buffer)
+            Ok(buffers.share(buffer))
         }
     }
 }
