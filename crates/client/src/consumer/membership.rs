@@ -161,7 +161,7 @@ impl Membership {
 
     fn plan_heartbeat(&mut self) {
         self.last_heartbeat = Instant::now();
-        self.heartbeat_at = self.last_heartbeat + self.client.members().interval(self.options.session_timeout);
+        self.heartbeat_at = self.client.members().plan(self.last_heartbeat, self.options.session_timeout);
     }
 
     /// Tells the coordinator that it lives; false when it has to join again. A commit still counts before it does.
