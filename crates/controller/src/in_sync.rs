@@ -70,7 +70,9 @@ impl Controller {
         if partition.leader != leader || !has_leader || !followers.iter().all(is_replica) {
             return Err(ErrorCode::InvalidRequest);
         }
-        if !followers.iter().all(|(node, epoch)| self.is_eligible(*node, *epoch)) {
+        // A replica that was made anew joins once the metadata have its log dir, which a start of its node goes by.
+        let is_placed = |node: NodeId| partition.isr.contains(&node) || self.can_lead(partition, node);
+        if !followers.iter().all(|(node, epoch)| self.is_eligible(*node, *epoch) && is_placed(*node)) {
             return Err(ErrorCode::IneligibleReplica);
         }
         let mut isr: Vec<NodeId> = followers.into_iter().map(|(node, _)| node).collect();

@@ -1,6 +1,7 @@
 //! The changes that a run of records has made, for those who act on them.
 
 use crate::image::MetadataImage;
+use crate::topics::TopicImage;
 use base::{NodeId, Uuid};
 use std::collections::BTreeSet;
 
@@ -22,6 +23,13 @@ pub struct Changes {
 }
 
 impl Changes {
+    /// These changes, and every topic of `image` as if it had changed too.
+    #[must_use]
+    pub fn with_all_topics(&self, image: &MetadataImage) -> Changes {
+        let all = image.topics.iter().map(TopicImage::id);
+        Changes { topics: all.chain(self.topics.iter().copied()).collect(), ..self.clone() }
+    }
+
     /// Everything that two images differ in, as when a snapshot takes the place of the records between.
     #[must_use]
     pub fn between(before: &MetadataImage, after: &MetadataImage) -> Changes {

@@ -1,6 +1,7 @@
 //! The partitions of this node, and how they follow the metadata: made, elected, reconfigured, removed.
 
 mod ahead;
+mod assignments;
 mod moves;
 mod opening;
 pub(crate) mod partition;
@@ -9,6 +10,7 @@ mod removal;
 
 use crate::node::environment::LeftOut;
 use crate::partitions::partition::{Checkpoints, Home, Partition, log_config};
+use assignments::Assignments;
 use base::{Clock, NodeId, Offset, SeededRng, TopicPartition, Uuid};
 use config::{Durability, NodeConfig, TopicConfig};
 use disks::LogDirHandle;
@@ -16,9 +18,9 @@ use metadata::{Changes, MetadataImage, PartitionRegistration, TopicImage};
 use moves::Moves;
 use opening::Missing;
 use parking_lot::{Mutex, RwLock};
-use places::Assignment;
 use removal::Renamed;
 use replication::Decision;
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
@@ -71,15 +73,14 @@ pub(crate) struct Partitions {
     twins: Mutex<Vec<(TopicPartition, Found)>>,
     /// While a start opens what it finds: whether a log dir of the last start is not here, or has failed.
     dirs_gone: AtomicBool,
-    /// Partitions in log dirs that are not here, with their topics. They are not made anew.
+    /// Partitions in log dirs that are not here, with their topics.
     away: Mutex<BTreeMap<TopicPartition, Uuid>>,
     /// The log dirs that get no new replicas, as the metadata has them.
     cordoned: Mutex<Vec<Uuid>>,
     /// Whether tiered storage is on.
     has_tiers: bool,
-    /// Where partitions are that the metadata does not have there, for the controller. One of each partition that was
-    /// opened since.
-    assignments: Mutex<Vec<Assignment>>,
+    /// Where partitions are that the metadata does not have there, for the controller.
+    pub(crate) assignments: Assignments,
     /// Whether the records of any topic have had to name schemas since the start: most nodes need not look.
     want_schemas: AtomicBool,
     /// Logs that were opened ahead of their partitions.
@@ -119,7 +120,7 @@ impl Partitions {
             dirs_gone: AtomicBool::new(false),
             away: Mutex::default(),
             cordoned: Mutex::default(),
-            assignments: Mutex::default(),
+            assignments: Assignments::default(),
             want_schemas: AtomicBool::new(false),
             ahead,
             unopened: Mutex::default(),
@@ -190,14 +191,25 @@ impl Partitions {
         all
     }
 
-    fn is_unopened(&self, tp: &TopicPartition) -> bool {
-        self.unopened.lock().contains_key(tp) || self.away.lock().contains_key(tp)
+    /// Whether a partition that could not be opened before is left as it is. Made anew, it would lose what is there.
+    fn stays_unopened(&self, tp: &TopicPartition, registration: &PartitionRegistration) -> bool {
+        let mut away = self.away.lock();
+        if away.contains_key(tp) && self.may_copy_anew(registration) {
+            away.remove(tp);
+        }
+        away.contains_key(tp) || self.unopened.lock().contains_key(tp)
     }
 
     /// Whether a log dir has a log that a crash left and that was not opened since.
     pub(crate) fn has_unrecovered(&self, dir: usize) -> bool {
         let is_here = |found: &Found| found.dir == dir && !found.clean;
         self.found.lock().values().any(is_here) || self.unopened.lock().values().any(|(_, found)| is_here(found))
+    }
+
+    /// The changes that partitions and their copiers are to follow. These are all topics when the metadata come to know
+    /// of this start of the node: before, it has led nothing and made no lost replica anew.
+    pub(crate) fn to_follow<'c>(&self, image: &MetadataImage, changes: &'c Changes) -> Cow<'c, Changes> {
+        if self.becomes_registered(image) { Cow::Owned(changes.with_all_topics(image)) } else { Cow::Borrowed(changes) }
     }
 
     /// Follows a change of the metadata; says how many partitions were to be opened.
@@ -207,14 +219,7 @@ impl Partitions {
             *self.cordoned.lock() = own.record.cordoned_log_dirs.clone().unwrap_or_default();
         }
         let (mut missing, mut renamed) = (Vec::new(), Renamed::default());
-        let everything: BTreeSet<Uuid>;
-        let mut topics = &changes.topics;
-        if self.becomes_registered(image) {
-            // The changes of partitions that this node leads were not followed before.
-            everything = image.topics().iter().map(TopicImage::id).chain(topics.iter().copied()).collect();
-            topics = &everything;
-        }
-        for id in topics {
+        for id in &changes.topics {
             match image.topics().by_id(*id) {
                 Some(topic) => self.follow(config, image, topic, &mut missing, &mut renamed),
                 None => self.remove_topic(*id, config, image, &mut renamed),
@@ -268,8 +273,7 @@ impl Partitions {
                 continue;
             }
             let tp = TopicPartition::new(Arc::clone(topic.name()), index);
-            // Said once. Made anew it would lose what is still there.
-            if self.is_unopened(&tp) {
+            if self.stays_unopened(&tp, registration) {
                 continue;
             }
             let settings = settings.get_or_insert_with(|| self.resolve(config, image, topic.name())).clone();

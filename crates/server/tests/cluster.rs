@@ -2,6 +2,7 @@
 
 mod cluster {
     mod compaction;
+    mod disks;
     mod followers;
     mod lag;
     pub(crate) mod login;

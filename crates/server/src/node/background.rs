@@ -6,8 +6,9 @@ use crate::node::errands::Errands;
 use crate::node::flush::checkpoint;
 use crate::node::lifecycle::Lifecycle;
 use crate::node::watches::Watches;
-use base::{Monotonic, Timestamp};
+use base::{ErrorCode, Monotonic, Timestamp};
 use disks::LogDirHandle;
+use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use quorum::SnapshotPolicy;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -59,6 +60,21 @@ pub(crate) fn remove_due(broker: &Broker, goes_on: &dyn Fn() -> bool) {
     }
 }
 
+/// Tells the controller where replicas are. What no active controller has decided on is told again later.
+async fn tell_log_dirs(broker: &Broker, request: &AssignReplicasToDirsRequest) {
+    use ErrorCode::{BrokerIdNotRegistered, NotController, RequestTimedOut, StaleBrokerEpoch};
+    let code = match broker.controller.ask_wherever(0, request, ASSIGN_TIMEOUT).await {
+        Ok(response) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
+        Err(refusal) => refusal.code,
+    };
+    match code {
+        NotController | RequestTimedOut | StaleBrokerEpoch | BrokerIdNotRegistered => return,
+        ErrorCode::None => {}
+        _ => tracing::error!(?code, "the controller refused to note the log dirs of partitions"),
+    }
+    broker.partitions.assignments.settle(request);
+}
+
 /// The node's housekeeping.
 pub(crate) struct Background {
     broker: Arc<Broker>,
@@ -70,6 +86,8 @@ pub(crate) struct Background {
     credentials: Every,
     lifecycle: Lifecycle,
     errands: Errands,
+    /// Shared with the errand that tells the controller of log dirs, while there is one.
+    assigning: Arc<()>,
     no_op: Every,
     /// How often a leader looks for followers that lag behind.
     lagging: Every,
@@ -91,6 +109,7 @@ impl Background {
             credentials: Every::new(now, CREDENTIALS_INTERVAL_MS),
             lifecycle,
             errands: Errands::default(),
+            assigning: Arc::default(),
             no_op: every("metadata.max.idle.interval.ms"),
             lagging: Every::new(now, broker.config.number("replica.lag.time.max.ms") / 2),
             balancing: Every::new(now, balance_interval_ms(&broker)),
@@ -174,17 +193,21 @@ impl Background {
     /// start.
     fn assign(&mut self) {
         let epoch = self.broker.epoch.load(Ordering::Acquire);
-        if epoch < 0 {
+        // One errand at a time, so that an older log dir is not told after a newer one.
+        if epoch < 0 || Arc::strong_count(&self.assigning) > 1 {
             return;
         }
-        for request in self.broker.partitions.take_assignments(epoch) {
-            let broker = Arc::clone(&self.broker);
-            self.errands.add(async move {
-                if let Err(refusal) = broker.controller.ask_wherever(0, &request, ASSIGN_TIMEOUT).await {
-                    tracing::error!(%refusal, "the controller refused to note the log dirs of partitions");
-                }
-            });
+        let requests = self.broker.partitions.assignments.requests(self.broker.node_id, epoch);
+        if requests.is_empty() {
+            return;
         }
+        let (broker, assigning) = (Arc::clone(&self.broker), Arc::clone(&self.assigning));
+        self.errands.add(async move {
+            for request in &requests {
+                tell_log_dirs(&broker, request).await;
+            }
+            drop(assigning);
+        });
     }
 
     fn snapshot(&self, wall: Timestamp) {

@@ -333,8 +333,9 @@ fn assign_directories(
 ) -> Result<(), StartError> {
     // Of the last start; one that was never registered has no partitions.
     let known = quorum.image().broker(NodeId(config.node_id)).map_or(-1, |broker| broker.epoch().0);
-    for request in partitions.take_assignments(known) {
+    for request in partitions.assignments.requests(NodeId(config.node_id), known) {
         controller.ask_and_sync(0, &request)?;
+        partitions.assignments.settle(&request);
     }
     Ok(())
 }
@@ -407,8 +408,7 @@ fn subscriber(
         let everything;
         let changes = if first.swap(false, Ordering::AcqRel) {
             // Topics of a snapshot come with no change of their own.
-            let all = new.topics().iter().map(metadata::TopicImage::id);
-            everything = Changes { topics: all.chain(changes.topics.iter().copied()).collect(), ..changes.clone() };
+            everything = changes.with_all_topics(new);
             &everything
         } else {
             changes
@@ -416,8 +416,9 @@ fn subscriber(
         if is_first {
             partitions.settle(new);
         }
-        let opened = partitions.publish(&config, new, changes);
-        replicas.publish(new, changes, |id, index| partitions.get(id, index));
+        let followed = partitions.to_follow(new, changes);
+        let opened = partitions.publish(&config, new, &followed);
+        replicas.publish(new, &followed, |id, index| partitions.get(id, index));
         groups.publish(new, changes);
         transactions.publish(new, changes);
         share_states.publish(new, changes);

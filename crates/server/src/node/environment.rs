@@ -52,6 +52,8 @@ pub struct LeftOut {
     pub logs: storage::LeftOut,
     /// Of its replicas.
     pub replicas: replication::LeftOut,
+    /// A replica whose log dir is gone is not made anew while the partition counts on it (R47).
+    pub lost_replicas_wait: bool,
 }
 
 /// The connections of a node to the others. A node answers the requests of one connection in their order, so requests

@@ -11,8 +11,8 @@
 //! records, which a mark tells: the metadata say which one counts. While a `-future` folder is there, a partition
 //! without one of its name is in a log dir that is missing, and is not made anew.
 
+use super::Partitions;
 use super::partition::{Checkpoints, NotMoved, Partition, REST_BYTES_MAX, append_piece};
-use super::{Assignment, Partitions};
 use crate::broker::{Broker, broker_config};
 use crate::node::checkpoint;
 use base::{Monotonic, Offset, TopicPartition, Uuid};
@@ -134,9 +134,9 @@ impl Partitions {
     }
 
     /// A move was given up: the metadata may name its log dir, and would count the replica as lost with it.
-    fn stays(&self, (topic, index): Key, partition: &Partition) {
+    fn stays(&self, key: Key, partition: &Partition) {
         let Some(directory) = self.dirs[partition.dir()].dir.meta().directory_id else { return };
-        self.assignments.lock().push(Assignment { topic, partition: index, directory });
+        self.assignments.add(key, directory);
     }
 
     /// Makes a partition in this log dir when this node gets it.
@@ -328,8 +328,7 @@ impl Turn<'_> {
 
     fn assign(&self, at: usize) {
         let Some(directory) = self.directory(at) else { return };
-        let assignment = Assignment { topic: self.key.0, partition: self.key.1, directory };
-        self.partitions.assignments.lock().push(assignment);
+        self.partitions.assignments.add(self.key, directory);
     }
 
     /// Lets the copy take the log's place, if it still can.

@@ -11,15 +11,15 @@
 //! partition may be in it: it is LOST then, in the metadata too, for at the next start nobody knows which dirs there
 //! were. A lost one is opened where it is found, and made nowhere. Kafka makes it anew when no configured dir is
 //! offline, also if the dir that has it was taken out of log.dirs.
+//!
+//! There is one exception, for a disk that was replaced (R47). A replica that nobody counts on any more is made anew,
+//! and copies the records of its leader ([`Partitions::may_copy_anew`]).
 
 use super::{Found, Left, Missing, Partitions};
-use base::{TopicPartition, Uuid};
+use base::{NodeId, TopicPartition, Uuid};
 use controller::VersionedRecord;
 use disks::LogDirHandle;
-use metadata::MetadataImage;
-use protocol::messages::assign_replicas_to_dirs_request::{
-    AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
-};
+use metadata::{MetadataImage, PartitionRegistration};
 use quorum::Placement;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
@@ -49,18 +49,6 @@ impl Folders {
 /// The log dir that a partition is in, which this node does not have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Away(Uuid);
-
-/// Replicas that the controller is told the log dirs of at once: their records share a batch.
-const ASSIGNED_AT_ONCE: usize = 4_096;
-
-/// The log dir that a replica of this node is in.
-#[derive(Clone, Copy, Debug)]
-pub(super) struct Assignment {
-    pub(super) topic: Uuid,
-    pub(super) partition: i32,
-    /// [`Uuid::LOST_DIR`] when it is not known, and not here.
-    pub(super) directory: Uuid,
-}
 
 impl Partitions {
     /// Before the first change is followed: of folders of one name, the one whose topic the metadata knows is the
@@ -122,9 +110,34 @@ impl Partitions {
         self.for_logs[at] && !self.dirs[at].is_offline()
     }
 
-    /// The log dir for a partition that has no folder: the one that the metadata names, else the one with the fewest
-    /// partitions.
+    /// Whether a replica whose log dir is gone may begin empty in another one. Another node must lead, and this start of
+    /// the node must be registered and neither in sync nor eligible: then it cannot lead before it has copied everything.
+    /// While a log dir has failed the replica waits for that one, as in Kafka.
+    pub(super) fn may_copy_anew(&self, partition: &PartitionRegistration) -> bool {
+        let is_counted_on = partition.isr.contains(&self.node) || partition.elr.contains(&self.node);
+        let is_spare = (partition.leader != NodeId::NONE && !is_counted_on) || self.left_out.lost_replicas_wait;
+        is_spare && self.is_registered.load(Ordering::Acquire) && !self.dirs.iter().any(LogDirHandle::is_offline)
+    }
+
+    /// The log dir for a partition that has no folder.
     pub(super) fn choose_dir(&self, missing: &Missing<'_>, counts: &[usize]) -> Result<usize, Away> {
+        self.own_dir(missing, counts).or_else(|away| {
+            let at = self.emptiest_dir(counts).filter(|_| self.may_copy_anew(missing.registration)).ok_or(away)?;
+            tracing::info!(partition = %missing.tp, "the log dir of this replica is gone: it is copied from its leader");
+            // Also where the metadata names this one: they may be about to hear that the replica is lost.
+            self.dirs[at].dir.meta().directory_id.into_iter().for_each(|id| self.assign(missing, id));
+            Ok(at)
+        })
+    }
+
+    fn emptiest_dir(&self, counts: &[usize]) -> Option<usize> {
+        let cordoned = self.cordoned.lock();
+        let is_cordoned = |at: usize| self.dirs[at].dir.meta().directory_id.is_some_and(|id| cordoned.contains(&id));
+        (0..self.dirs.len()).filter(|at| self.is_usable(*at)).min_by_key(|at| (is_cordoned(*at), counts[*at]))
+    }
+
+    /// The log dir that the metadata names, else the one with the fewest partitions.
+    fn own_dir(&self, missing: &Missing<'_>, counts: &[usize]) -> Result<usize, Away> {
         let assigned = missing.registration.directory_of(self.node);
         let preferred = self.moves.take_preferred(&missing.tp).filter(|at| self.is_usable(*at));
         match assigned {
@@ -139,13 +152,7 @@ impl Partitions {
                 Err(Away(Uuid::LOST_DIR))
             }
             id if id.is_reserved_dir() && preferred.is_some() => preferred.ok_or(Away(id)),
-            id if id.is_reserved_dir() => {
-                let usable = (0..self.dirs.len()).filter(|at| self.is_usable(*at));
-                let cordoned = self.cordoned.lock();
-                let is_cordoned =
-                    |at: usize| self.dirs[at].dir.meta().directory_id.is_some_and(|id| cordoned.contains(&id));
-                usable.min_by_key(|at| (is_cordoned(*at), counts[*at])).ok_or(Away(id))
-            }
+            id if id.is_reserved_dir() => self.emptiest_dir(counts).ok_or(Away(id)),
             id => self.dir_of_id(id).filter(|at| !self.dirs[*at].is_offline()).ok_or(Away(id)),
         }
     }
@@ -169,34 +176,8 @@ impl Partitions {
     }
 
     fn assign(&self, missing: &Missing<'_>, directory: Uuid) {
-        let assignment = Assignment { topic: missing.id, partition: missing.tp.partition.0, directory };
-        self.assignments.lock().push(assignment);
+        self.assignments.add((missing.id, missing.tp.partition.0), directory);
     }
-
-    /// Tells the controller which log dirs partitions are in, in requests whose records fit into a batch each.
-    pub(crate) fn take_assignments(&self, broker_epoch: i64) -> Vec<AssignReplicasToDirsRequest> {
-        let mut all = std::mem::take(&mut *self.assignments.lock());
-        all.sort_unstable_by_key(|one| (one.directory, one.topic, one.partition));
-        let requests = all.chunks(ASSIGNED_AT_ONCE).map(|some| AssignReplicasToDirsRequest {
-            broker_id: self.node.0,
-            broker_epoch,
-            directories: some.chunk_by(|one, next| one.directory == next.directory).map(in_directory).collect(),
-            ..AssignReplicasToDirsRequest::default()
-        });
-        requests.collect()
-    }
-}
-
-fn in_directory(some: &[Assignment]) -> DirectoryData {
-    let topics = some.chunk_by(|one, next| one.topic == next.topic).map(|of_topic| TopicData {
-        topic_id: of_topic[0].topic,
-        partitions: of_topic
-            .iter()
-            .map(|one| PartitionData { partition_index: one.partition, ..PartitionData::default() })
-            .collect(),
-        ..TopicData::default()
-    });
-    DirectoryData { id: some[0].directory, topics: topics.collect(), ..DirectoryData::default() }
 }
 
 impl Placement for Partitions {
@@ -223,7 +204,7 @@ pub(super) fn tell_away(away: &[(TopicPartition, Away)]) {
             partitions = partitions.len(),
             first = %partitions[0],
             "partitions are in a log dir that this node does not have: they are offline until it is in log.dirs again, \
-             or their topics are deleted"
+             another node leads them and they can be copied, or their topics are deleted"
         );
     }
 }

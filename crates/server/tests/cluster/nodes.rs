@@ -205,6 +205,11 @@ impl Cluster {
         std::fs::remove_dir_all(self.members[id - 1].folder.join(partition)).expect("the folder was there");
     }
 
+    /// The text of a file in a node's log dir; empty when there is none.
+    pub(crate) fn text_of(&self, id: usize, file: &str) -> String {
+        std::fs::read_to_string(self.members[id - 1].folder.join(file)).unwrap_or_default()
+    }
+
     /// Bytes of a partition's segments on a node.
     pub(crate) fn log_bytes(&self, id: usize, partition: &str) -> u64 {
         self.files(id, partition).into_iter().filter(|(kind, _)| kind == "log").map(|(_, len)| len).sum()

@@ -1,0 +1,37 @@
+//! Replicas that begin on an empty disk.
+
+use super::nodes::Cluster;
+use crate::{begin, consume, produce};
+use client::Admin;
+
+/// Kills a node, and starts it with an empty disk until it is in sync again.
+async fn replace(cluster: &mut Cluster, node: i32) {
+    cluster.kill(node).await;
+    cluster.replace_disk(node);
+    cluster.run(node);
+    cluster.wait_ready().await;
+    cluster.wait_in_sync("t", 3).await;
+}
+
+/// Its replicas used to wait for the old disk for ever.
+#[tokio::test]
+async fn r47_a_node_with_a_new_disk_copies_its_replicas_and_can_lead_them() {
+    let (mut cluster, client, producer) = begin(Cluster::start_with("new-disk", 3, 1, &[]), 1).await;
+    produce(&producer, "t", 0..10).await;
+    replace(&mut cluster, 3).await;
+    replace(&mut cluster, 2).await;
+    let refused = Admin::new(client.clone()).reassign(&[("t".to_owned(), 0, Some(vec![3, 2]))]).await;
+    assert!(refused.expect("the controller answers").is_empty(), "only the new disks are to have it");
+    cluster.wait_in_sync("t", 2).await;
+    assert_eq!(consume(&client, "t", 10).await, (0..10).collect::<Vec<_>>());
+}
+
+/// Deleted records in the first batch of a new replica were there again after a power cut: found by the simulator.
+#[tokio::test]
+async fn a_new_replica_has_its_log_start_on_disk_before_it_is_in_sync() {
+    let (mut cluster, client, producer) = begin(Cluster::start_with("new-start", 3, 1, &[]), 1).await;
+    produce(&producer, "t", 0..10).await;
+    assert_eq!(Admin::new(client).delete_records("t", 0, 7).await.expect("they are deleted"), 7);
+    replace(&mut cluster, 3).await;
+    assert_eq!(cluster.text_of(3, "log-start-offset-checkpoint"), "0\n1\nt 0 7\n");
+}
