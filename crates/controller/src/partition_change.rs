@@ -57,6 +57,8 @@ pub(crate) fn change(
     let mut next = partition.clone();
     if let Some(isr) = &wish.isr {
         next.isr.clone_from(isr);
+        // A leader that asks for other replicas in sync has recovered from its unclean election (KIP-704).
+        next.leader_recovery_state = 0;
     }
     let reached: Vec<NodeId> = next.isr.iter().copied().filter(|node| !wish.gone.contains(node)).collect();
     if !reached.is_empty() || wish.min_isr.is_some() {
@@ -262,6 +264,8 @@ mod tests {
         assert_eq!(change(&none, back(), |node| node == NodeId(2)), None);
         let (led, _) = change(&none, back(), |node| node == NodeId(1)).unwrap();
         assert_eq!((led.leader, led.isr, led.leader_recovery_state), (NodeId(1), nodes(&[1]), 1));
+        let (_, record) = change(&led, Wish { isr: Some(nodes(&[1, 2])), ..Wish::default() }, |_| true).unwrap();
+        assert_eq!(record.leader_recovery_state, 0);
     }
 
     #[test]

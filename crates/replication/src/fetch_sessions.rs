@@ -131,7 +131,12 @@ impl Session {
                 self.partitions.len() - 1
             }
         };
-        self.partitions[at].request = request;
+        let cached = &mut self.partitions[at];
+        // A follower drops an answer when the epoch has changed meanwhile, so it is told everything again.
+        if cached.request.current_leader_epoch != request.current_leader_epoch {
+            (cached.high_watermark, cached.log_start) = (-1, -1);
+        }
+        cached.request = request;
         self.awake.iter_mut().for_each(|awake| awake.wake(at));
     }
 

@@ -45,6 +45,17 @@ fn only_what_changed_is_answered() {
     assert_eq!(sessions.answer(kind, &[(key(0), quiet(0)), (key(1), quiet(5)), (key(2), busy)]), [false, true, true]);
 }
 
+/// A follower's high watermark stayed behind until the next record came: found by the simulator.
+#[test]
+fn a_partition_that_is_asked_for_in_a_new_epoch_is_answered_though_nothing_has_changed() {
+    let mut sessions = FetchSessions::new(10, SeededRng::new(1));
+    let id = opened(&mut sessions, &[0, 1]);
+    let mut next = request(id, 1, &[0, 1]);
+    next.partitions[1].1.current_leader_epoch = 4;
+    let (kind, _) = sessions.begin(Monotonic(0), next).unwrap();
+    assert_eq!(sessions.answer(kind, &[(key(0), quiet(0)), (key(1), quiet(0))]), [false, true]);
+}
+
 #[test]
 fn partitions_are_added_changed_and_forgotten() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));

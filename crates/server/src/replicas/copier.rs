@@ -342,6 +342,10 @@ impl Copier {
                 continue;
             };
             self.changed.insert(key);
+            // A log that begins anew may start within a batch. Then only the checkpoint says so after a crash.
+            if matches!(outcome, Outcome::OutOfRange | Outcome::Tiered) {
+                starts.insert(partition.dir());
+            }
             let settled = match outcome {
                 Outcome::Starts => {
                     starts.insert(partition.dir());
