@@ -16,7 +16,7 @@ pub(crate) use consumer::{Consumer, plain_fetch, read};
 pub(crate) use member::{Committer, Member, fetch_offsets};
 pub(crate) use mover::Mover;
 pub(crate) use producer::Producer;
-pub(crate) use sharer::{SHARE_GROUP, SHARED, Sharer};
+pub(crate) use sharer::{SHARE_GROUP, Sharer};
 pub(crate) use teller::Teller;
 
 use crate::model::Model;

@@ -44,6 +44,8 @@ pub enum Control {
     EpochNotCompared,
     /// A node forgets in a crash whom it has voted for (R15).
     VoteForgotten,
+    /// A replica on a wiped disk begins empty, although it is the one that is to lead (R47).
+    WipedReplicaLeads,
     /// The store of tiered storage confirms objects that it does not keep.
     ObjectsForgotten,
     /// A streams application commits its results and its offsets apart.
@@ -65,12 +67,13 @@ pub const CONTROLS: [Control; 10] = [
 ];
 
 /// The controls that only runs with several nodes catch.
-pub const CLUSTER_CONTROLS: [Control; 5] = [
+pub const CLUSTER_CONTROLS: [Control; 6] = [
     Control::WishedIsrIgnored,
     Control::JoinedTooEarly,
     Control::FollowerUnsynced,
     Control::EpochNotCompared,
     Control::VoteForgotten,
+    Control::WipedReplicaLeads,
 ];
 
 /// The control that only runs with tiered storage catch.
@@ -129,6 +132,7 @@ impl Control {
                 join_complete: self == Control::JoinedTooEarly,
                 durable_only: self == Control::FollowerUnsynced,
             },
+            lost_replicas_wait: self == Control::WipedReplicaLeads,
         }
     }
 }

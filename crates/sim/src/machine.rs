@@ -34,6 +34,9 @@ pub(crate) enum Stage {
 /// A machine with one node.
 pub(crate) struct Machine {
     pub(crate) disk: FaultyMemDisk,
+    /// The id of the log dir that has the metadata.
+    pub(crate) directory: Uuid,
+    pub(crate) was_wiped: bool,
     pub(crate) node: Option<SteppedNode>,
     /// Of each log dir of the node that runs.
     pub(crate) stages: Vec<Stage>,
@@ -73,11 +76,13 @@ impl Machine {
         let mut rng = generator(Subject::Configuration);
         let dirs: &[&str] = if rng.below(3) == 0 { &["/d1", "/d2"] } else { &["/d1"] };
         let is_founder = options.nodes == 1 || (options.is_founded() && at == 0);
-        format(&disk, dirs, clock.wall(), (at, is_founder), &mut rng)?;
+        let directory = format(&disk, dirs, clock.wall(), (at, is_founder), &mut rng)?;
         let mut properties = properties(dirs, options, &mut rng);
         set_place(&mut properties, at, options);
         Ok(Machine {
             disk,
+            directory,
+            was_wiped: false,
             node: None,
             stages: Vec::new(),
             struck_before: 0,
@@ -185,6 +190,16 @@ impl Machine {
         self.kill();
         self.is_dark = true;
         self.disk = left;
+    }
+
+    /// Ends the process, and gives the machine an empty disk that is formatted to join the others.
+    pub(crate) fn wipe(&mut self, at: usize) -> Result<(), String> {
+        self.kill();
+        self.disk = FaultyMemDisk::new(self.seeds.next_u64());
+        let dirs: Vec<&str> = self.properties.get("log.dirs").unwrap_or_default().split(',').collect();
+        self.directory = format(&self.disk, &dirs, self.clock.wall(), (at, false), &mut self.seeds)?;
+        self.was_wiped = true;
+        Ok(())
     }
 
     /// Stops the node cleanly.
@@ -317,20 +332,22 @@ fn set_place(properties: &mut Properties, at: usize, options: &Options) {
     }
 }
 
-/// Writes the files that `thalweg storage format` writes, synced. The founder of a quorum is its first voter.
+/// Writes the files that `thalweg storage format` writes, synced. The founder of a quorum is its first voter. Returns
+/// the id of the first dir.
 fn format(
     disk: &FaultyMemDisk,
     dirs: &[&str],
     now: Timestamp,
     (at, is_founder): (usize, bool),
     rng: &mut SeededRng,
-) -> Result<(), String> {
+) -> Result<Uuid, String> {
+    let ids: Vec<Uuid> = dirs.iter().map(|_| Uuid::random(rng)).collect();
     let failed = |error: std::io::Error| error.to_string();
     let node_id = i32::try_from(at + 1).unwrap_or(i32::MAX);
     for (at, dir) in dirs.iter().enumerate() {
         let dir = Path::new(dir);
         disk.create_dir(dir).map_err(failed)?;
-        let directory_id = Uuid::random(rng);
+        let directory_id = ids[at];
         if at == 0 {
             let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port: FOR_CONTROLLERS };
             let voter = Voter {
@@ -348,5 +365,5 @@ fn format(
         let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id, directory_id: Some(directory_id) };
         meta.store(disk, dir).map_err(|error| error.to_string())?;
     }
-    Ok(())
+    Ok(ids[0])
 }

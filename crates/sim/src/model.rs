@@ -127,6 +127,12 @@ pub struct Seen {
     pub controllers: u64,
     /// Voters that were taken out of the metadata quorum.
     pub voters_removed: u64,
+    /// Machines whose disks were replaced by empty ones.
+    pub wipes: u64,
+    /// Runs that ended with a partition that only a wiped disk could have led.
+    pub stranded: u64,
+    /// Times that the wall clock was set.
+    pub clock_jumps: u64,
     /// Elections of a partition's leader.
     pub leaders: u64,
     /// Replicas that were given to other nodes.
@@ -159,7 +165,7 @@ impl Seen {
         self.power_cuts + self.cuts_in_recovery + self.kills + self.clean_stops
     }
 
-    fn fields(&mut self) -> [&mut u64; 29] {
+    fn fields(&mut self) -> [&mut u64; 32] {
         let Seen {
             confirmed,
             retried,
@@ -183,6 +189,9 @@ impl Seen {
             cuts,
             controllers,
             voters_removed,
+            wipes,
+            stranded,
+            clock_jumps,
             leaders,
             moves,
             dir_moves,
@@ -215,6 +224,9 @@ impl Seen {
             cuts,
             controllers,
             voters_removed,
+            wipes,
+            stranded,
+            clock_jumps,
             leaders,
             moves,
             dir_moves,
@@ -333,6 +345,14 @@ impl Model {
         }
         (self.seen.controllers, self.seen.leaders) = self.replicas.elections();
         self.seen.reached = self.branches.reached;
+    }
+
+    /// Checks that the share group has left out no record of a partition before `end`.
+    pub(crate) fn check_shared(&mut self, key: Key, end: i64) -> Result<(), String> {
+        let log = self.log(key);
+        // Segments that retention has dropped may be there again after a crash.
+        let start = if log.has_retention { end } else { log.log_start().max(log.deleted_to) };
+        self.shares.check_done(key, start..end).map_err(|what| format!("{key:?}: {what}"))
     }
 
     /// The power was cut: what was only in the page cache may be gone.

@@ -105,6 +105,12 @@ impl Options {
     pub(crate) fn is_founded(&self) -> bool {
         self.nodes > 1 && self.seed % 3 == 2
     }
+
+    /// Whether disks are replaced by empty ones: in half of the founded clusters. In the other half an operator takes
+    /// voters out. Both together can leave a quorum without its majority for good.
+    pub(crate) fn has_wipes(&self) -> bool {
+        self.is_founded() && self.seed % 2 == 1
+    }
 }
 
 /// The clients that take part. The share group does in every fourth run, and in every eighth of a cluster: it takes its

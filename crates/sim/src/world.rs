@@ -87,7 +87,8 @@ struct World {
     /// Frames that clients send now get nowhere.
     is_mute: bool,
     is_ending: bool,
-    /// The node could not be started because of damage: nothing more is to be seen.
+    /// The node could not be started because of damage, or a partition waits for a wiped disk: nothing more is to be
+    /// seen.
     is_over: bool,
 }
 

@@ -8,7 +8,7 @@ use sim::{
 
 const STEPS: u64 = 2_500;
 /// Situations that come about in one of tens of runs with several nodes.
-const RARE: [Branch; 3] = [Branch::DeposedLeads, Branch::BegunAnew, Branch::LeaderRemoved];
+const RARE: [Branch; 2] = [Branch::BegunAnew, Branch::LeaderRemoved];
 /// Runs with several nodes, which have more steps to take.
 const CLUSTER_SEEDS: u64 = 24;
 const CLUSTER_STEPS: u64 = 20_000;

@@ -11,7 +11,7 @@ use protocol::wire::Records;
 use std::borrow::Cow;
 
 pub(crate) const SHARE_GROUP: &str = "shift";
-pub(crate) const SHARED: &str = STATIC_TOPICS[1];
+const SHARED: &str = STATIC_TOPICS[1];
 const HEARTBEAT_MS: i64 = 2_000;
 
 /// The numbers of AcknowledgeTypes.
@@ -44,6 +44,8 @@ pub(crate) struct Sharer {
     rests_until: Monotonic,
     /// At the end: the partitions in which nothing is left.
     empty: Vec<Key>,
+    /// The record that was missing when it last found a partition empty.
+    lacks: Option<String>,
 }
 
 impl Sharer {
@@ -61,6 +63,7 @@ impl Sharer {
             holds: Vec::new(),
             rests_until: Monotonic(0),
             empty: Vec::new(),
+            lacks: None,
         }
     }
 
@@ -90,7 +93,8 @@ impl Sharer {
             Some(
                 ErrorCode::NotCoordinator | ErrorCode::CoordinatorNotAvailable | ErrorCode::CoordinatorLoadInProgress,
             ) => {
-                self.heartbeat_at = cx.now.plus_millis(20);
+                // The heartbeat may have been carried out all the same.
+                (self.heartbeat_at, self.tells_all) = (cx.now.plus_millis(20), true);
                 return;
             }
             other => return cx.model.breach(format!("ShareGroupHeartbeat was refused with {other:?}")),
@@ -182,9 +186,12 @@ impl Sharer {
         // The first answers of a session may come before the leader has read what the group knows.
         let is_sure = asked.at >= cx.model.shares.quiet_from() && self.session.is_some_and(|(_, epoch)| epoch > 3);
         if cx.is_ending && data.acquired_records.is_empty() && is_sure {
-            self.empty.push(key);
-            self.session = None;
-            cx.model.shares.empty(key, asked.end);
+            // A slow share coordinator makes answers empty, too. A record that is never given ends no run well.
+            self.lacks = cx.model.check_shared(key, asked.end).err();
+            if self.lacks.is_none() {
+                self.empty.push(key);
+                self.session = None;
+            }
         }
     }
 
@@ -306,6 +313,6 @@ impl Client for Sharer {
 
     fn waits_for(&self) -> Option<String> {
         let is_done = !self.assigned.is_empty() && self.assigned.iter().all(|key| self.empty.contains(key));
-        (!is_done).then(|| format!("{} has not come to the end of its share", self.wire.name))
+        (!is_done).then(|| format!("{} has not come to the end of its share: {:?}", self.wire.name, self.lacks))
     }
 }

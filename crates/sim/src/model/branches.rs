@@ -101,6 +101,8 @@ impl Reached {
 #[derive(Clone, Copy, Debug)]
 struct Replica {
     leads: bool,
+    /// It leads though another one was elected.
+    is_deposed: bool,
     epoch: LeaderEpoch,
     log_end: Offset,
     recovery_point: Offset,
@@ -138,8 +140,9 @@ pub(crate) struct Branches {
 impl Branches {
     pub(crate) fn look_at_replica(&mut self, at: usize, key: Key, view: &PartitionView) {
         let PartitionView { leads, leader_epoch: epoch, log_end, recovery_point, .. } = *view;
-        let now = Replica { leads, epoch, log_end, recovery_point };
-        let before = self.replicas.insert((at, key), now);
+        let (newest, its_end) = *self.elected.entry(key).or_insert((epoch, Offset(-1)));
+        let is_deposed = leads && epoch < newest;
+        let before = self.replicas.insert((at, key), Replica { leads, is_deposed, epoch, log_end, recovery_point });
         let known = self.high_watermarks.entry(key).or_insert(Offset::ZERO);
         let committed = std::mem::replace(known, (*known).max(view.high_watermark));
         let reached = &mut self.reached;
@@ -150,15 +153,13 @@ impl Branches {
             let is_empty = view.log_start == log_end;
             reached.note_if(is_empty && log_end > before.log_end && !leads, Branch::BegunAnew);
         }
-        let (newest, its_end) = *self.elected.entry(key).or_insert((epoch, Offset(-1)));
         let led_before = before.is_some_and(|before| before.leads && before.epoch == epoch);
         if leads && !led_before && epoch > newest {
             self.elected.insert(key, (epoch, log_end));
             reached.note_if(view.high_watermark < committed, Branch::StaleWatermarkLeads);
             reached.note_if(its_end == log_end, Branch::EpochWithoutRecords);
         }
-        let was_deposed = before.is_some_and(|before| before.leads && before.epoch < newest);
-        reached.note_if(leads && epoch < newest && !was_deposed, Branch::DeposedLeads);
+        reached.note_if(is_deposed && !before.is_some_and(|before| before.is_deposed), Branch::DeposedLeads);
     }
 
     /// A machine's node has ended, together with what was in memory if `is_dark`.

@@ -4,6 +4,7 @@
 use super::Key;
 use base::Monotonic;
 use std::collections::BTreeMap;
+use std::ops::Range;
 
 /// A member may hold records for so long (`group.share.record.lock.duration.ms`).
 pub(crate) const LOCK_MS: i64 = 1_000;
@@ -46,8 +47,6 @@ pub(crate) struct Shares {
     lost: i16,
     /// From this time on no record is held by a member that has forgotten it, or held up by a slow store.
     quiet_from: Monotonic,
-    /// The ends of partitions when nothing was left in them.
-    ends: BTreeMap<Key, i64>,
 }
 
 impl Shares {
@@ -104,11 +103,6 @@ impl Shares {
         }
     }
 
-    /// A member was given nothing of a partition that ends here, and nobody held any of it.
-    pub(crate) fn empty(&mut self, key: Key, end: i64) {
-        self.ends.insert(key, end);
-    }
-
     /// A member has forgotten what it holds: it comes back when its lock has run out.
     pub(crate) fn lose(&mut self, now: Monotonic) {
         self.expect_delays(now.plus_millis(LOCK_MS + 100));
@@ -123,9 +117,9 @@ impl Shares {
         self.quiet_from
     }
 
-    /// Each record from `start` to the end of the partition is done with, or was given up.
-    pub(crate) fn check_end(&self, key: Key, start: i64) -> Result<(), String> {
-        for offset in start..self.ends.get(&key).copied().unwrap_or_default() {
+    /// Each record at these offsets is done with, or was given up.
+    pub(super) fn check_done(&self, key: Key, offsets: Range<i64>) -> Result<(), String> {
+        for offset in offsets {
             let record = self.records.get(&(key, offset));
             let deliveries = record.map_or(0, |record| record.deliveries);
             let is_done = record.is_some_and(|record| record.may_be_done);

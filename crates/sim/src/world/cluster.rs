@@ -190,6 +190,30 @@ impl World {
         self.between.lanes(at).forwarded.ask(leader, outbound, Box::new(drop));
     }
 
+    /// Whether every machine is a voter with the disk that it has now, and the record that says so is committed.
+    pub(super) fn are_all_voters(&self) -> bool {
+        let disks = || self.machines.iter().map(|machine| machine.directory);
+        let mut quorums = self.machines.iter().filter_map(|machine| machine.node.as_ref()).map(SteppedNode::quorum);
+        quorums.any(|quorum| {
+            let has_all = quorum.voters.iter().map(|voter| voter.directory_id).eq(disks());
+            has_all && quorum.voters.iter().all(|voter| voter.log_end_offset == quorum.high_watermark)
+        })
+    }
+
+    /// Whether a partition has no leader because only replicas on wiped disks could lead it. An operator has to decide
+    /// on it then, by an unclean election.
+    pub(super) fn is_stranded(&self) -> bool {
+        let Some(image) = self.running().find_map(|at| Some(self.machines[at].node.as_ref()?.metadata())) else {
+            return false;
+        };
+        let was_wiped = |node: &NodeId| usize::try_from(node.0 - 1).is_ok_and(|at| self.machines[at].was_wiped);
+        image.topics().iter().flat_map(|topic| topic.partitions_from(0)).any(|(_, partition)| {
+            let eligible = [&partition.isr, &partition.elr, &partition.last_known_elr];
+            let first = eligible.into_iter().find(|nodes| !nodes.is_empty());
+            partition.leader == NodeId::NONE && first.is_some_and(|nodes| nodes.iter().all(was_wiped))
+        })
+    }
+
     /// A clean stop begins. A node that is alone has nobody to hand over to.
     pub(super) fn begin_stopping(&mut self, at: usize) {
         if !self.is_cluster() {

@@ -188,7 +188,10 @@ impl World {
                 return;
             }
         }
-        if let Some(what) = self.waits_for().or_else(|| self.lacks())
+        if self.is_stranded() {
+            self.model.seen.stranded += 1;
+            self.is_over = true;
+        } else if let Some(what) = self.waits_for().or_else(|| self.lacks())
             && !self.model.is_damaged
         {
             self.model.breach(format!("nothing goes wrong any more, and yet {what}"));
@@ -237,9 +240,6 @@ impl World {
             self.inspect_group(group, partitions).await;
         }
         self.close_books().await;
-        if self.shares_records() {
-            self.close_shares();
-        }
     }
 
     async fn inspect_partition(&mut self, key: Key) {

@@ -25,6 +25,7 @@ impl World {
             match self.scheduler.below(12) {
                 0..=3 => return self.network_fault(at),
                 4 if faults.power_cuts => return self.outage(),
+                5..=7 if self.options.has_wipes() => return self.wipe(at),
                 5 | 6 if self.options.is_founded() => return self.remove_voter(at),
                 _ => {}
             }
@@ -43,6 +44,7 @@ impl World {
             9..=11 if faults.kills => self.kill(at),
             12 | 13 if faults.restarts => self.begin_stopping(at),
             14 => {
+                self.model.seen.clock_jumps += 1;
                 let skew = self.scheduler.below(2_400_000).cast_signed() - 1_200_000;
                 self.clock.skew(if self.scheduler.below(2) == 0 { 0 } else { skew });
             }
@@ -59,6 +61,20 @@ impl World {
             let left = self.machines[at].disk.crash();
             self.power_cut(at, left);
         }
+    }
+
+    /// A machine's disk is replaced by an empty one (R47), if the quorum can spare that voter.
+    fn wipe(&mut self, at: usize) {
+        if !self.are_all_voters() {
+            return;
+        }
+        self.trace.note("wipe", [at as i64, 0, 0, 0]);
+        self.model.seen.wipes += 1;
+        self.model.seen.disk_faults += self.machines[at].disk.faults_struck();
+        self.break_connections(at, false);
+        let wiped = self.machines[at].wipe(at);
+        self.model.check(wiped);
+        self.model.power_cut();
     }
 
     fn disk_error(&mut self, at: usize) {

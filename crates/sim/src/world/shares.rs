@@ -1,7 +1,7 @@
-//! The share group: it begins with the first record of its topic, and at the end nothing is left to give.
+//! The share group: it begins with the first record of its topic.
 
 use super::World;
-use crate::clients::{SHARE_GROUP, SHARED, SHARERS};
+use crate::clients::{SHARE_GROUP, SHARERS};
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };
@@ -33,23 +33,6 @@ impl World {
         let set = self.ask(1, &request, |answer| answer.responses.first().map(|one| one.error_code)).await;
         if !matches!(set, Ok(Some(0))) {
             self.model.breach(format!("group {SHARE_GROUP} takes no config: {set:?}"));
-        }
-    }
-
-    /// All records were given to somebody.
-    pub(super) fn close_shares(&mut self) {
-        let Some((id, partitions)) = self.model.topics.get(SHARED).map(|topic| (topic.id, topic.partitions)) else {
-            return;
-        };
-        for key in (0..partitions).map(|index| (id, index)) {
-            let log = self.model.log(key);
-            // Segments that retention has dropped may be there again after a crash.
-            if log.has_retention {
-                continue;
-            }
-            let start = log.log_start().max(log.deleted_to);
-            let found = self.model.shares.check_end(key, start);
-            self.model.check(found.map_err(|what| format!("share group, {key:?}: {what}")));
         }
     }
 }
