@@ -23,8 +23,9 @@ const PLACES = [
 const PAGES = { "": overview, topics, groups, sql, cluster, access };
 const PAGES_OF_ONE = { topics: topic, groups: group };
 
-const SHARE = 100;
-const REST_MAX_MS = 15_000;
+/** A job rests so many times as long as it has worked. A page may have two jobs. */
+const SHARE = 200;
+const REST_MAX_MS = 30_000;
 
 const app = document.getElementById("app");
 const state = { session: null, ways: null, login: null, help: false };

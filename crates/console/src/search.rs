@@ -31,7 +31,7 @@ const SILENCE_MAX: Duration = Duration::from_secs(10);
 const STILL_MAX: Duration = Duration::from_secs(30);
 
 /// Bytes of one fetch. Larger ones are hardly faster, and the producers of a broker notice them.
-const FETCH_BYTES: i32 = 768 << 10;
+const FETCH_BYTES: i32 = 512 << 10;
 
 /// A partition that is searched.
 struct Place {
