@@ -18,6 +18,7 @@ use parking_lot::Mutex;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::wire::Records;
+use record::BatchHeader;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -84,8 +85,12 @@ struct Followed {
 
 /// The outcome of a partition in a round, when it is not just records.
 enum Outcome {
-    /// So many bytes.
-    Appended(usize),
+    /// So many bytes. `holds_start` when the log starts within their first batch: only the checkpoint can say so after
+    /// a crash.
+    Appended {
+        bytes: usize,
+        holds_start: bool,
+    },
     /// The leader has deleted records.
     Starts,
     /// The log parts from the leader's: the newest epoch that both may have, and its end there.
@@ -298,7 +303,7 @@ impl Copier {
                 let key = (topic.topic_id, data.partition_index);
                 let Some(followed) = self.followed.get(&key) else { continue };
                 let Some(asked) = followed.asked else { continue };
-                let outcome = self.taken(&followed.partition, asked.leader_epoch, data);
+                let outcome = self.taken(&followed.partition, asked, data);
                 outcomes.extend(outcome.map(|outcome| (key, asked.leader_epoch, outcome)));
             }
         }
@@ -308,7 +313,7 @@ impl Copier {
         Ok(())
     }
 
-    fn taken(&self, partition: &Arc<Partition>, epoch: LeaderEpoch, data: &PartitionData<'_>) -> Option<Outcome> {
+    fn taken(&self, partition: &Arc<Partition>, asked: Copied, data: &PartitionData<'_>) -> Option<Outcome> {
         match ErrorCode::from_code(data.error_code) {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::OffsetOutOfRange) => return Some(Outcome::OutOfRange),
@@ -324,8 +329,9 @@ impl Copier {
             Records::Null | Records::Spliced(_) => &[],
         };
         let (high_watermark, log_start) = (Offset(data.high_watermark), Offset(data.log_start_offset));
-        match partition.append_copied(epoch, bytes, high_watermark, log_start, self.broker.clock.wall()) {
-            Ok(true) => Some(Outcome::Appended(bytes.len())),
+        let holds_start = BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < asked.log_start);
+        match partition.append_copied(asked.leader_epoch, bytes, high_watermark, log_start, self.broker.clock.wall()) {
+            Ok(true) => Some(Outcome::Appended { bytes: bytes.len(), holds_start }),
             Ok(false) => partition.wants_start().then_some(Outcome::Starts),
             Err(refusal) => {
                 tell(partition, &refusal);
@@ -342,18 +348,14 @@ impl Copier {
                 continue;
             };
             self.changed.insert(key);
-            // A log that begins anew may start within a batch. Then only the checkpoint says so after a crash.
-            if matches!(outcome, Outcome::OutOfRange | Outcome::Tiered) {
-                starts.insert(partition.dir());
-            }
             let settled = match outcome {
                 Outcome::Starts => {
                     starts.insert(partition.dir());
                     continue;
                 }
-                Outcome::Appended(bytes) => {
+                Outcome::Appended { bytes, holds_start } => {
                     self.throttle(key, &partition, bytes);
-                    if partition.wants_start() {
+                    if holds_start || partition.wants_start() {
                         starts.insert(partition.dir());
                     }
                     continue;

@@ -1,8 +1,8 @@
 //! Replicas that begin on an empty disk.
 
 use super::nodes::Cluster;
-use crate::{begin, consume, produce};
-use client::Admin;
+use crate::{PATIENCE, begin, consume, produce};
+use client::{Admin, Producer, ProducerOptions, ToSend};
 
 /// Kills a node, and starts it with an empty disk until it is in sync again.
 async fn replace(cluster: &mut Cluster, node: i32) {
@@ -29,8 +29,13 @@ async fn r47_a_node_with_a_new_disk_copies_its_replicas_and_can_lead_them() {
 /// Deleted records in the first batch of a new replica were there again after a power cut: found by the simulator.
 #[tokio::test]
 async fn a_new_replica_has_its_log_start_on_disk_before_it_is_in_sync() {
-    let (mut cluster, client, producer) = begin(Cluster::start_with("new-start", 3, 1, &[]), 1).await;
-    produce(&producer, "t", 0..10).await;
+    let (mut cluster, client, _) = begin(Cluster::start_with("new-start", 3, 1, &[]), 1).await;
+    let in_one_batch = ProducerOptions { linger: PATIENCE, ..ProducerOptions::default() };
+    let producer = Producer::new(client.clone(), in_one_batch).await.expect("a producer");
+    for _ in 0..10 {
+        drop(producer.send("t", &ToSend::default()).await.expect("it is taken"));
+    }
+    producer.flush().await.expect("all are confirmed");
     assert_eq!(Admin::new(client).delete_records("t", 0, 7).await.expect("they are deleted"), 7);
     replace(&mut cluster, 3).await;
     assert_eq!(cluster.text_of(3, "log-start-offset-checkpoint"), "0\n1\nt 0 7\n");
