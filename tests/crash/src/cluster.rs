@@ -1,15 +1,19 @@
 //! Three nodes of one cluster, each a process of its own, and a reader of committed records that outlives each of them.
 
 use crate::committed::committed;
+use crate::volume::{self, Volume};
 use crate::wire::connection::{Connection, Request};
 use crate::wire::messages;
-use conformance::fault::{Fault, ensure, fail};
+use conformance::fault::{During, Fault, ensure, fail};
 use conformance::network::{Cut, Network};
 use conformance::node::{Kind, Plan};
 use conformance::process::{CLIENT_DEADLINE, Running, until};
 use conformance::rig::Scene;
+use std::path::{Path, PathBuf};
 
 const NODES: usize = 3;
+/// Of each node's own file system, where it has one.
+const VOLUME_MIB: u64 = 512;
 const FETCH_BYTES_MAX: i32 = 1 << 20;
 
 /// A fault that befalls a node.
@@ -21,6 +25,21 @@ pub enum Blow {
     Pause,
     /// Its links are cut.
     Cut(Cut),
+    /// Its power is cut.
+    PowerCut(volume::Cut),
+    /// The power of all nodes is cut at once.
+    Outage(volume::Cut),
+}
+
+/// What the nodes have of their own.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Own {
+    /// A process.
+    Process,
+    /// A network namespace, so that they can be cut off.
+    Machine,
+    /// A file system, so that their power can be cut.
+    Volume,
 }
 
 struct Member {
@@ -28,9 +47,11 @@ struct Member {
     running: Option<Running>,
     /// Why it does not answer though it runs.
     away: Option<Blow>,
+    /// Declared after the process, so that it is unmounted after that has ended.
+    volume: Option<Volume>,
 }
 
-/// The nodes 1 to 3, of which at most one is down or away.
+/// The nodes 1 to 3, of which at most one is down or away, but for an outage.
 pub struct Cluster<'a> {
     scene: &'a Scene<'a>,
     members: Vec<Member>,
@@ -39,8 +60,9 @@ pub struct Cluster<'a> {
 }
 
 impl<'a> Cluster<'a> {
-    /// Starts them, with every topic on all of them; on one machine, or on one each.
-    pub fn start(scene: &'a Scene<'a>, network: Option<Network>) -> Result<Cluster<'a>, Fault> {
+    /// Starts them, with every topic on all of them.
+    pub fn start(scene: &'a Scene<'a>, own: Own) -> Result<Cluster<'a>, Fault> {
+        let network = (own == Own::Machine).then(|| Network::new(3)).transpose()?;
         let plan = |at: usize| {
             let plan = scene.plan_of(Kind::Thalweg)?.with("min.insync.replicas", "2");
             let plan = plan.with("offsets.topic.replication.factor", "3").with("transaction.state.log.min.isr", "2");
@@ -51,9 +73,14 @@ impl<'a> Cluster<'a> {
             })
         };
         let plans: Result<Vec<Plan>, Fault> = (1..=NODES).map(plan).collect();
-        let plans = Plan::together(plans?);
-        plans.iter().try_for_each(|plan| plan.format(scene, &[]))?;
-        let members = plans.into_iter().map(|plan| Member { plan, running: None, away: None }).collect();
+        let mut members = Vec::new();
+        for (at, mut plan) in Plan::together(plans?).into_iter().enumerate() {
+            let mount = || Volume::ext4(&scene.path(""), &format!("volume-{at}"), VOLUME_MIB, "");
+            let volume = (own == Own::Volume).then(mount).transpose()?;
+            plan.data = volume.as_ref().map_or(plan.data, |volume| volume.mounted.join("data"));
+            plan.format(scene, &[])?;
+            members.push(Member { plan, running: None, away: None, volume });
+        }
         let mut cluster = Cluster { scene, members, network };
         cluster.revive()?;
         Ok(cluster)
@@ -66,6 +93,9 @@ impl<'a> Cluster<'a> {
 
     /// Strikes a node. Ids count from 1.
     pub fn strike(&mut self, id: i32, blow: Blow) -> Result<(), Fault> {
+        if let Blow::Outage(cut) = blow {
+            return cut_power(&mut self.members, cut);
+        }
         let at = usize::try_from(id).unwrap_or_default();
         let Some(member) = at.checked_sub(1).and_then(|at| self.members.get_mut(at)) else {
             return fail(format!("there is no node {id}"));
@@ -73,6 +103,7 @@ impl<'a> Cluster<'a> {
         let Some(running) = &member.running else { return fail(format!("node {id} does not run")) };
         match (blow, &self.network) {
             (Blow::Kill, _) => return member.running.take().map_or(Ok(()), Running::kill),
+            (Blow::PowerCut(cut) | Blow::Outage(cut), _) => return cut_power(std::slice::from_mut(member), cut),
             (Blow::Pause, _) => running.pause()?,
             (Blow::Cut(cut), Some(network)) => network.cut(at, cut)?,
             (Blow::Cut(_), None) => return fail("only a machine of its own can be cut off"),
@@ -134,9 +165,20 @@ impl<'a> Cluster<'a> {
         self.members.get(usize::try_from(id - 1).ok()?)?.connect()
     }
 
+    /// Waits until all replicas of a partition have the same batches, byte for byte. Returns how many bytes that is.
+    pub fn await_equal_logs(&self, topic: &str, partition: i32) -> Result<usize, Fault> {
+        let folder = format!("{topic}-{partition}");
+        let equal = || {
+            let logs = self.members.iter().map(|member| batches_in(&member.plan.data.join(&folder)));
+            let logs = logs.collect::<Result<Vec<_>, Fault>>()?;
+            Ok(logs.iter().all(|log| *log == logs[0]).then_some(logs[0].len()))
+        };
+        until(CLIENT_DEADLINE, || format!("the replicas of {folder} have different logs"), equal)
+    }
+
     /// SIGTERM to all.
-    pub fn stop(self) -> Result<(), Fault> {
-        let running: Vec<Running> = self.members.into_iter().filter_map(|member| member.running).collect();
+    pub fn stop(mut self) -> Result<(), Fault> {
+        let running: Vec<Running> = self.members.iter_mut().filter_map(|member| member.running.take()).collect();
         running.iter().try_for_each(Running::ask_to_end)?;
         for node in running {
             let status = node.terminate(CLIENT_DEADLINE)?;
@@ -144,6 +186,27 @@ impl<'a> Cluster<'a> {
         }
         Ok(())
     }
+}
+
+/// Cuts the power of these nodes. They are stopped first: a node without power tells nobody that its disk has failed.
+fn cut_power(members: &mut [Member], cut: volume::Cut) -> Result<(), Fault> {
+    members.iter().filter_map(|member| member.running.as_ref()).try_for_each(Running::pause)?;
+    for member in members {
+        let Some(volume) = &member.volume else { return fail("a power cut needs a volume") };
+        volume.cut(cut, &[])?;
+        member.running.take().map_or(Ok(()), Running::kill)?;
+        volume.remount()?;
+    }
+    Ok(())
+}
+
+/// The bytes of a partition's segments, in their order.
+fn batches_in(folder: &Path) -> Result<Vec<u8>, Fault> {
+    let files = std::fs::read_dir(folder).during(folder.display())?.flatten().map(|entry| entry.path());
+    let mut segments: Vec<PathBuf> = files.filter(|path| path.extension().is_some_and(|kind| kind == "log")).collect();
+    segments.sort();
+    let read = segments.iter().map(|path| std::fs::read(path).during(path.display()));
+    Ok(read.collect::<Result<Vec<_>, Fault>>()?.concat())
 }
 
 impl Member {

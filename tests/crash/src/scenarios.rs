@@ -26,6 +26,7 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("negative_control_a_disk_that_lies_about_syncs_is_noticed", storms::without_syncs),
     ("what_is_read_is_written_once_whatever_is_killed", once::whatever_is_killed),
     ("what_is_read_is_written_once_whoever_is_cut_off", once::whoever_is_cut_off),
+    ("what_is_read_is_written_once_when_the_power_is_cut", once::whoever_loses_power),
     ("queries_in_a_node_that_is_killed_count_once", queries::go_on),
     ("negative_control_offsets_committed_apart_are_noticed", once::offsets_apart),
     ("negative_control_tampering_with_a_log_is_noticed", tampering::is_noticed),

@@ -1,5 +1,5 @@
 //! Exactly once with real processes: an application reads, works and writes in transactions on three nodes. Any of the
-//! four is killed, again and again, or nodes are cut off and stopped.
+//! four is killed, again and again, or nodes are cut off, stopped, or lose their power.
 //!
 //! The application is a program of its own with an unmodified client (`tests/conformance/peers/go/mover/main.go`). It
 //! writes each number that it reads to the same partition of another topic, and moves money between accounts for it. At
@@ -7,11 +7,12 @@
 //! miss any money.
 
 use crate::Options;
-use crate::cluster::{Blow, Cluster, Reader};
+use crate::cluster::{Blow, Cluster, Own, Reader};
 use crate::rng::Rng;
+use crate::volume::Cut::{JournalKept, JournalLost};
 use crate::wire::messages;
 use conformance::fault::{During, Fault, ensure, fail};
-use conformance::network::{Cut, Network};
+use conformance::network::Cut;
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, now, run, until};
 use conformance::rig::Scene;
@@ -48,16 +49,22 @@ const BLOWS: [Blow; 5] = [Blow::Cut(Cut::Whole), Blow::Cut(Cut::Deaf), Blow::Pau
 const AWAY: [Victim; 3] = [Victim::Leader, Victim::TransactionCoordinator, Victim::GroupCoordinator];
 /// Those of a run of the whole suite. A client may take a minute to give up a node that is silent.
 const CUTS: u32 = 1;
+/// Power cuts, in turn: five of one node, and one of all.
+const POWER_CUTS: [Blow; 6] = [
+    Blow::PowerCut(JournalLost),
+    Blow::Outage(JournalLost),
+    Blow::PowerCut(JournalKept),
+    Blow::PowerCut(JournalLost),
+    Blow::PowerCut(JournalKept),
+    Blow::PowerCut(JournalLost),
+];
 
 /// R37, I13.
 pub(super) fn whatever_is_killed(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     let kills = options.kills.unwrap_or(KILLS);
     let blows: Vec<(Victim, Blow)> =
         VICTIMS.into_iter().cycle().take(kills as usize).map(|victim| (victim, Blow::Kill)).collect();
-    let (figures, difference) = play(scene, "once", &blows, None, options.seed)?;
-    difference.map_or(Ok(()), fail)?;
-    scene.figure(&format!("{figures}; seed {}", options.seed));
-    Ok(())
+    play_once(scene, &blows, Own::Process, options.seed)
 }
 
 /// R37, I13.
@@ -65,16 +72,30 @@ pub(super) fn whoever_is_cut_off(scene: &Scene<'_>, options: &Options) -> Result
     let count = options.kills.unwrap_or(CUTS);
     let blows: Vec<(Victim, Blow)> =
         AWAY.into_iter().cycle().zip(BLOWS.into_iter().cycle()).take(count as usize).collect();
-    let network = Network::new(3)?;
-    let (figures, difference) = play(scene, "once", &blows, Some(network), options.seed)?;
+    play_once(scene, &blows, Own::Machine, options.seed)
+}
+
+/// R12, I2.
+pub(super) fn whoever_loses_power(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+    let blows: Vec<(Victim, Blow)> = AWAY
+        .into_iter()
+        .cycle()
+        .zip(POWER_CUTS.into_iter().cycle())
+        .take(options.kills.unwrap_or(KILLS) as usize)
+        .collect();
+    play_once(scene, &blows, Own::Volume, options.seed)
+}
+
+fn play_once(scene: &Scene<'_>, blows: &[(Victim, Blow)], own: Own, seed: u64) -> Result<(), Fault> {
+    let (figures, difference) = play(scene, "once", blows, own, seed)?;
     difference.map_or(Ok(()), fail)?;
-    scene.figure(&format!("{figures}; seed {}", options.seed));
+    scene.figure(&format!("{figures}; seed {seed}"));
     Ok(())
 }
 
 /// An application that does not commit its offsets in its transactions writes again what it has written.
 pub(super) fn offsets_apart(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
-    let (_, difference) = play(scene, "apart", &[(Victim::Application, Blow::Kill)], None, options.seed)?;
+    let (_, difference) = play(scene, "apart", &[(Victim::Application, Blow::Kill)], Own::Process, options.seed)?;
     let Some(difference) = difference else { return fail("records were written twice, and it was not noticed") };
     ensure(difference.contains("again"), || format!("something else was noticed: {difference}"))
 }
@@ -84,11 +105,11 @@ fn play(
     scene: &Scene<'_>,
     offsets: &str,
     blows: &[(Victim, Blow)],
-    network: Option<Network>,
+    own: Own,
     seed: u64,
 ) -> Result<(String, Option<String>), Fault> {
     let started = now();
-    let mut play = Play::begin(scene, offsets, network)?;
+    let mut play = Play::begin(scene, offsets, own)?;
     let (mut rng, mut sent, mut longest) = (Rng::new(seed), 0, (Duration::ZERO, String::new()));
     for (victim, blow) in blows {
         let node = play.find(*victim).during(format!("{victim:?}"))?;
@@ -96,15 +117,22 @@ fn play(
         play.await_written(sent + 1 + rng.below(ROUND - 1))?;
         let struck = now();
         play.strike(node, *blow).during(format!("{victim:?}, {blow:?}"))?;
+        if matches!(blow, Blow::Outage(_)) {
+            play.cluster.revive().during("after an outage")?;
+        }
         play.await_written(sent + ROUND).during(format!("after {victim:?}, {blow:?}"))?;
         longest = longest.max((now() - struck, format!("{victim:?}, {blow:?}")));
         sent += ROUND;
     }
     play.cluster.revive()?;
     let difference = play.end(sent)?;
+    let partitions = (0..PARTITIONS).flat_map(|index| [("in", index), ("out", index)]).chain([("accounts", 0)]);
+    let equal: usize =
+        partitions.map(|(topic, index)| play.cluster.await_equal_logs(topic, index)).sum::<Result<_, _>>()?;
     let figures = format!(
-        "{} blows, {sent} records written once; {} committed reads of the accounts, none with money missing; {} records \
-         of aborted transactions; the application gave up {} times; {} s, slowest round {} ms, after {}",
+        "{} blows, {sent} records written once; {equal} bytes alike on all replicas; {} committed reads of the accounts, \
+         none with money missing; {} records of aborted transactions; the application gave up {} times; {} s, slowest \
+         round {} ms, after {}",
         blows.len(),
         play.counts,
         play.accounts.aborted + play.written.iter().map(|reader| reader.aborted).sum::<usize>(),
@@ -135,11 +163,11 @@ struct Play<'a> {
 }
 
 impl<'a> Play<'a> {
-    fn begin(scene: &'a Scene<'a>, offsets: &'a str, network: Option<Network>) -> Result<Play<'a>, Fault> {
+    fn begin(scene: &'a Scene<'a>, offsets: &'a str, own: Own) -> Result<Play<'a>, Fault> {
         let program = peers::go("mover")?;
         let play = Play {
             scene,
-            cluster: Cluster::start(scene, network)?,
+            cluster: Cluster::start(scene, own)?,
             program,
             offsets,
             application: None,
