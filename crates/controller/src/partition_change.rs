@@ -263,7 +263,7 @@ mod tests {
         let (none, _) = change(&none, lossy(1), |_| false).unwrap();
         assert_eq!(change(&none, back(), |node| node == NodeId(2)), None);
         let (led, _) = change(&none, back(), |node| node == NodeId(1)).unwrap();
-        assert_eq!((led.leader, led.isr, led.leader_recovery_state), (NodeId(1), nodes(&[1]), 1));
+        assert_eq!((led.leader, led.isr.clone(), led.leader_recovery_state), (NodeId(1), nodes(&[1]), 1));
         let (_, record) = change(&led, Wish { isr: Some(nodes(&[1, 2])), ..Wish::default() }, |_| true).unwrap();
         assert_eq!(record.leader_recovery_state, 0);
     }

@@ -173,24 +173,49 @@ fn r11_replicas_that_left_with_everything_lead_again() {
     assert!(partition(&rig).elr.is_empty());
 }
 
+/// Another start of a broker, which says in which epoch it last stopped cleanly, and then serves.
+fn restart(rig: &mut Rig, node: i32, previous_broker_epoch: i64) {
+    let levels = [(ELIGIBLE_REPLICAS, 0, 1), ("metadata.version", 7, 33)];
+    let feature = |(name, min_supported_version, max_supported_version): (&'static str, i16, i16)| Feature {
+        name: name.into(),
+        min_supported_version,
+        max_supported_version,
+        ..Feature::default()
+    };
+    let features = levels.map(feature).to_vec();
+    let again =
+        BrokerRegistrationRequest { incarnation_id: Uuid(5), previous_broker_epoch, features, ..registration(node) };
+    let decision = rig.controller.register_broker(Monotonic(0), &again, Offset(200)).unwrap();
+    let epoch = rig.commit(decision).broker_epoch;
+    rig.ask(&heartbeat(node, epoch, &[]));
+}
+
+/// Seen with Apache Kafka 4.4.0 in December 2026: three replicas, `min.insync.replicas=2`, no unclean elections.
+#[test]
+fn after_three_kills_the_last_known_leader_leads_as_in_kafka() {
+    let mut rig = eligible_rig();
+    let state = |rig: &Rig| {
+        let now = partition(rig);
+        (now.leader.0, ids(&now.isr), ids(&now.elr), ids(&now.last_known_elr))
+    };
+    rig.gone(3);
+    assert_eq!(state(&rig), (1, vec![1, 2], vec![], vec![]));
+    rig.gone(2);
+    assert_eq!(state(&rig), (1, vec![1], vec![2], vec![]));
+    rig.gone(1);
+    assert_eq!(state(&rig), (-1, vec![], vec![1, 2], vec![1]));
+    restart(&mut rig, 2, -1);
+    assert_eq!(state(&rig), (-1, vec![], vec![1], vec![1]));
+    restart(&mut rig, 1, -1);
+    assert_eq!(state(&rig), (1, vec![1], vec![], vec![]));
+}
+
 #[test]
 fn r11_a_broker_that_crashed_leads_nothing_for_having_had_everything() {
     for (previous_broker_epoch, leader) in [(2, NodeId(2)), (-1, NodeId::NONE)] {
         let mut rig = eligible_rig();
         [3, 2, 1].into_iter().for_each(|node| rig.gone(node));
-        let levels = [(ELIGIBLE_REPLICAS, 0, 1), ("metadata.version", 7, 33)];
-        let feature = |(name, min_supported_version, max_supported_version): (&'static str, i16, i16)| Feature {
-            name: name.into(),
-            min_supported_version,
-            max_supported_version,
-            ..Feature::default()
-        };
-        let features = levels.map(feature).to_vec();
-        let again =
-            BrokerRegistrationRequest { incarnation_id: Uuid(5), previous_broker_epoch, features, ..registration(2) };
-        let decision = rig.controller.register_broker(Monotonic(0), &again, Offset(200)).unwrap();
-        let epoch = rig.commit(decision).broker_epoch;
-        rig.ask(&BrokerHeartbeatRequest { current_metadata_offset: 300, ..heartbeat(2, epoch, &[]) });
+        restart(&mut rig, 2, previous_broker_epoch);
         assert_eq!(partition(&rig).leader, leader);
     }
 }

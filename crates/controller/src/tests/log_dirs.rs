@@ -2,6 +2,7 @@
 
 use super::*;
 use metadata::PartitionRegistration;
+use protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData, TopicData};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 
 /// Two brokers with two log dirs each: 1000 and 1001, 2000 and 2001.
@@ -127,4 +128,41 @@ fn another_replica_leads_unless_its_own_log_dir_is_offline() {
     beat(&mut rig, 1, 1, &[Uuid(1_000)]);
     assert_eq!(state(&rig, "t", 0), (2, vec![2], vec![1]));
     assert_eq!(state(&rig, "t", 1), (-1, vec![1], vec![1, 2]));
+}
+
+/// Seen with Apache Kafka 4.4.0 in December 2026.
+#[test]
+fn a_broker_whose_only_log_dir_is_cordoned_gets_no_partitions_and_goes_on_leading() {
+    let mut rig = Rig::new(1);
+    assert_eq!(rig.create(topic("t", 1, 1)).0, ErrorCode::None);
+    let cordon = BrokerHeartbeatRequest { cordoned_log_dirs: Some(vec![Uuid(5_001)]), ..heartbeat(1, 1, &[]) };
+    let decision = rig.controller.heartbeat(Monotonic(0), &cordon, Offset(0)).unwrap();
+    rig.commit(decision);
+    assert_eq!(rig.create(topic("u", 1, 1)).0, ErrorCode::InvalidReplicationFactor);
+    let more = CreatePartitionsTopic { name: "t".into(), count: 2, assignments: None, ..Default::default() };
+    let request = CreatePartitionsRequest { topics: vec![more], ..CreatePartitionsRequest::default() };
+    let refused = rig.controller.create_partitions(&request, crate::FREE).reply.results[0].error_code;
+    assert_eq!(refused, ErrorCode::InvalidReplicationFactor.code());
+    assert_eq!(partition(&rig, "t", 0).leader, NodeId(1));
+}
+
+#[test]
+fn r47_a_replica_on_a_new_disk_is_in_sync_only_once_the_metadata_have_that_disk() {
+    let mut rig = rig();
+    create(&mut rig, "t", &[1, 2], &[&[Uuid(1_000), Uuid(2_000)]]);
+    register(&mut rig, 2, &[Uuid(2_002)], 50);
+    let topic_id = rig.controller.image().topics().by_name("t").unwrap().id();
+    let join = |rig: &Rig| {
+        let PartitionRegistration { leader_epoch, partition_epoch, .. } = *partition(rig, "t", 0);
+        let asked =
+            PartitionData { leader_epoch: leader_epoch.0, partition_epoch, new_isr: vec![1, 2], ..Default::default() };
+        let topics = vec![TopicData { topic_id, partitions: vec![asked], ..Default::default() }];
+        let request = AlterPartitionRequest { broker_id: 1, broker_epoch: 1, topics, ..Default::default() };
+        rig.controller.alter_partition(&request).unwrap().reply.topics[0].partitions[0].error_code
+    };
+    assert_eq!(join(&rig), ErrorCode::IneligibleReplica.code());
+    let directories = Some(vec![Uuid(1_000), Uuid(2_002)]);
+    let record = PartitionChangeRecord { topic_id, partition_id: 0, directories, ..PartitionChangeRecord::default() };
+    rig.commit(Decision { records: vec![(record.into(), 2)], reply: () });
+    assert_eq!(join(&rig), ErrorCode::None.code());
 }
