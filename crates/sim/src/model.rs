@@ -166,75 +166,19 @@ impl Seen {
     }
 
     fn fields(&mut self) -> [&mut u64; 32] {
-        let Seen {
-            confirmed,
-            retried,
-            duplicates,
-            read,
-            commits,
-            assignments,
-            metadata_changes,
-            deletions,
-            power_cuts,
-            cuts_in_recovery,
-            kills,
-            clean_stops,
-            disk_faults,
-            offline,
-            transactions,
-            read_committed,
-            shared,
-            accepted,
-            cleanings,
-            cuts,
-            controllers,
-            voters_removed,
-            wipes,
-            stranded,
-            clock_jumps,
-            leaders,
-            moves,
-            dir_moves,
-            copies,
-            store_faults,
-            counted,
-            instance_ends,
-            reached: _,
-        } = self;
-        [
-            confirmed,
-            retried,
-            duplicates,
-            read,
-            commits,
-            assignments,
-            metadata_changes,
-            deletions,
-            power_cuts,
-            cuts_in_recovery,
-            kills,
-            clean_stops,
-            disk_faults,
-            offline,
-            transactions,
-            read_committed,
-            shared,
-            accepted,
-            cleanings,
-            cuts,
-            controllers,
-            voters_removed,
-            wipes,
-            stranded,
-            clock_jumps,
-            leaders,
-            moves,
-            dir_moves,
-            copies,
-            store_faults,
-            counted,
-            instance_ends,
-        ]
+        /// Names each field once, and does not compile when one is left out.
+        macro_rules! all {
+            ($($field:ident)+) => {{
+                let Seen { $($field,)+ reached: _ } = self;
+                [$($field),+]
+            }};
+        }
+        all! {
+            confirmed retried duplicates read commits assignments metadata_changes deletions power_cuts
+            cuts_in_recovery kills clean_stops disk_faults offline transactions read_committed shared accepted
+            cleanings cuts controllers voters_removed wipes stranded clock_jumps leaders moves dir_moves copies
+            store_faults counted instance_ends
+        }
     }
 }
 

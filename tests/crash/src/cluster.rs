@@ -31,7 +31,7 @@ pub enum Blow {
     Outage(volume::Cut),
 }
 
-/// What the nodes have of their own.
+/// The part of a computer that each node has for itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Own {
     /// A process.

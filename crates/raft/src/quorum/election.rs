@@ -294,7 +294,7 @@ impl Quorum {
         let pre_vote = request.pre_vote;
         let response = VoteResponse { epoch: self.state.epoch, leader: self.leader(), granted, pre_vote };
         out.push(Output::Respond { request: id, response: Response::Vote(response) });
-        // The other node denied a pre-vote while it still counted on the leader. Now it does not, and cannot win itself.
+        // The other node denied a pre-vote while it still counted on the leader. It no longer does, and cannot win.
         if let Role::Campaigning { pre_vote: true, votes, .. } = &mut self.role
             && (request.pre_vote && !up_to_date)
             && votes.denied.remove(&from)

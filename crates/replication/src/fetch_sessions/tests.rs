@@ -45,7 +45,7 @@ fn only_what_changed_is_answered() {
     assert_eq!(sessions.answer(kind, &[(key(0), quiet(0)), (key(1), quiet(5)), (key(2), busy)]), [false, true, true]);
 }
 
-/// A follower's high watermark stayed behind until the next record came: found by the simulator.
+/// A follower's high watermark stayed too low until the next record came: found by the simulator.
 #[test]
 fn a_partition_that_is_asked_for_in_a_new_epoch_is_answered_though_nothing_has_changed() {
     let mut sessions = FetchSessions::new(10, SeededRng::new(1));

@@ -60,7 +60,7 @@ pub(crate) fn remove_due(broker: &Broker, goes_on: &dyn Fn() -> bool) {
     }
 }
 
-/// Tells the controller where replicas are. What no active controller has decided on is told again later.
+/// Tells the controller where replicas are. If no active controller decides, it is told again later.
 async fn tell_log_dirs(broker: &Broker, request: &AssignReplicasToDirsRequest) {
     use ErrorCode::{BrokerIdNotRegistered, NotController, RequestTimedOut, StaleBrokerEpoch};
     let code = match broker.controller.ask_wherever(0, request, ASSIGN_TIMEOUT).await {

@@ -1,5 +1,7 @@
 //! Puts a node together: quorum, partitions, coordinators, listeners, and the broker's registration.
 
+mod subscriber;
+
 use super::StartError;
 use super::dirs::Dirs;
 use crate::api::records::fetch::FollowerFetches;
@@ -18,8 +20,6 @@ use crate::partitions::{Ahead, Folders, Partitions};
 use crate::replicas::Replicas;
 use crate::request::living::Living;
 use crate::request::pushed::Pushed;
-use crate::request::rights::Rights;
-use crate::request::throttle::{self, Throttle};
 use crate::shares::Shares;
 use crate::tiers::Tiers;
 use base::{BrokerEpoch, Clock, NodeId, SeededRng, Uuid};
@@ -28,25 +28,21 @@ use controller::{Controller, Settings, TokenRules};
 use disks::ColdReads;
 use disks::LogDirHandle;
 use disks::RecoveryProgress;
-use metadata::{Changes, MetadataImage};
-use net::{ConnectionQuotas, ListenerOptions, QuotaLimits, RequestMemory, SocketPeers};
+use net::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeers};
 use parking_lot::Mutex;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_registration_request::{self as registration, BrokerRegistrationRequest};
 use protocol::messages::controller_registration_request::{self, ControllerRegistrationRequest};
-use quorum::{ControllerLink, MetadataQuorum, Subscriber, Surroundings, Ways};
+use quorum::{ControllerLink, MetadataQuorum, Surroundings, Ways};
 use replication::FetchSessions;
 use std::borrow::Cow;
-use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage::{Committed, DiskError, SyncTicket};
+use subscriber::{Limits, subscriber};
 use telemetry::Metrics;
-
-/// Opening this many partitions at once takes much memory that a node at rest does not need, so it is given back.
-const MANY_PARTITIONS: usize = 256;
 
 /// Makes one round of a log dir's committer durable.
 pub(super) fn sync_round(
@@ -338,119 +334,6 @@ fn assign_directories(
         partitions.assignments.settle(&request);
     }
     Ok(())
-}
-
-/// The limits of clients, as far as the metadata have a say in them.
-#[derive(Clone)]
-struct Limits {
-    quotas: Arc<ConnectionQuotas>,
-    rights: Arc<Rights>,
-    throttle: Arc<Throttle>,
-    replicas: Arc<Replicas>,
-    authentication: Arc<Authentication>,
-}
-
-impl Limits {
-    fn new(
-        config: &NodeConfig,
-        clock: &Arc<dyn Clock>,
-        replicas: &Arc<Replicas>,
-        authentication: &Arc<Authentication>,
-    ) -> Result<Limits, String> {
-        let quotas = ConnectionQuotas::new(connection_limits(config, &MetadataImage::default())?);
-        let (rights, throttle) = (Arc::new(Rights::new(config, clock)?), Arc::new(Throttle::new(config)));
-        let (replicas, authentication) = (Arc::clone(replicas), Arc::clone(authentication));
-        Ok(Limits { quotas, rights, throttle, replicas, authentication })
-    }
-
-    /// Follows the metadata, all of it at the start.
-    fn publish(&self, config: &NodeConfig, new: &MetadataImage, changes: &Changes, is_first: bool) {
-        if is_first || changes.acls {
-            self.rights.publish(new);
-        }
-        if is_first || changes.quotas {
-            self.throttle.publish(new);
-        }
-        let is_broker = |(kind, _): &(i8, String)| *kind == crate::broker::BROKER_CONFIGS;
-        let has_other_configs = is_first || changes.configs.iter().any(is_broker);
-        if has_other_configs {
-            self.replicas.throttle.publish(config, new);
-            self.authentication.publish(new);
-        }
-        if has_other_configs || changes.quotas {
-            match connection_limits(config, new) {
-                Ok(limits) => self.quotas.set_limits(limits),
-                Err(why) => tracing::error!(%why, "the limits of connections stay as they are"),
-            }
-        }
-    }
-}
-
-/// Hands each new metadata image to its readers, in this order: limits, partitions, coordinators, and then every
-/// request.
-fn subscriber(
-    config: &Arc<NodeConfig>,
-    environment: &Environment,
-    partitions: &Arc<Partitions>,
-    replicas: &Arc<Replicas>,
-    coordinators: &Coordinators,
-    limits: Limits,
-) -> Subscriber {
-    let release_memory = environment.release_memory;
-    let (partitions, config) = (Arc::clone(partitions), Arc::clone(config));
-    let (groups, transactions) = (Arc::clone(&coordinators.groups), Arc::clone(&coordinators.transactions));
-    let (share_states, shares) = (Arc::clone(&coordinators.share_states), Arc::clone(&coordinators.shares));
-    let replicas = Arc::clone(replicas);
-    let first = AtomicBool::new(true);
-    Box::new(move |new: &MetadataImage, changes: &Changes| {
-        let is_first = first.load(Ordering::Acquire);
-        limits.publish(&config, new, changes, is_first);
-        let everything;
-        let changes = if first.swap(false, Ordering::AcqRel) {
-            // Topics of a snapshot come with no change of their own.
-            everything = changes.with_all_topics(new);
-            &everything
-        } else {
-            changes
-        };
-        if is_first {
-            partitions.settle(new);
-        }
-        let followed = partitions.to_follow(new, changes);
-        let opened = partitions.publish(&config, new, &followed);
-        replicas.publish(new, &followed, |id, index| partitions.get(id, index));
-        groups.publish(new, changes);
-        transactions.publish(new, changes);
-        share_states.publish(new, changes);
-        shares.publish(new, changes);
-        if opened >= MANY_PARTITIONS {
-            release_memory(true);
-        }
-    })
-}
-
-/// How many connections may be open, as the node's file or a dynamic config says.
-fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<QuotaLimits, String> {
-    let value = |name: &str| crate::broker::broker_config(config, image, name).unwrap_or_default();
-    let limit = |name: &str| value(name).parse().unwrap_or(usize::MAX);
-    let mut per_ip_overrides = BTreeMap::new();
-    for word in config::words(&value("max.connections.per.ip.overrides")) {
-        let parsed = word.rsplit_once(':').and_then(|(ip, max)| Some((ip.parse().ok()?, max.parse().ok()?)));
-        let (ip, max) =
-            parsed.ok_or_else(|| format!("`{word}` in max.connections.per.ip.overrides is not ADDRESS:COUNT"))?;
-        per_ip_overrides.insert(ip, max);
-    }
-    Ok(QuotaLimits {
-        connections_max: limit("max.connections"),
-        connections_per_ip_max: limit("max.connections.per.ip"),
-        per_ip_overrides,
-        creation_rate_max: match limit("max.connection.creation.rate") {
-            rate if rate >= i32::MAX as usize => f64::INFINITY,
-            rate => rate as f64,
-        },
-        creation_rates: throttle::table(image),
-        window: throttle::window(config, ""),
-    })
 }
 
 fn controller_endpoints(config: &NodeConfig, addresses: &Addresses) -> Vec<NodeEndpoint> {

@@ -110,9 +110,9 @@ impl Partitions {
         self.for_logs[at] && !self.dirs[at].is_offline()
     }
 
-    /// Whether a replica whose log dir is gone may begin empty in another one. Another node must lead, and this start of
-    /// the node must be registered and neither in sync nor eligible: then it cannot lead before it has copied everything.
-    /// While a log dir has failed the replica waits for that one, as in Kafka.
+    /// Whether a replica whose log dir is gone may begin empty in another one. Another node must lead. This start of
+    /// the node must be registered, and neither in sync nor eligible: then it cannot lead before it has copied
+    /// everything. While a log dir has failed, the replica waits for that one, as in Kafka.
     pub(super) fn may_copy_anew(&self, partition: &PartitionRegistration) -> bool {
         let is_counted_on = partition.isr.contains(&self.node) || partition.elr.contains(&self.node);
         let is_spare = (partition.leader != NodeId::NONE && !is_counted_on) || self.left_out.lost_replicas_wait;
