@@ -26,9 +26,10 @@ impl Buffers {
     /// A buffer of `len` bytes, which may hold those of an earlier use.
     pub(crate) fn take(&self, len: usize) -> Vec<u8> {
         let mut spare = self.0.lock();
-        let fits = spare.iter().position(|buffer| (len..=len.saturating_add(len / 4)).contains(&buffer.len()));
+        // The last chunk of a segment is shorter. A buffer of its own would take the place of a spare one.
+        let fits = spare.iter().position(|buffer| len >= KEPT_FROM_BYTES && buffer.capacity() >= len);
         let Some(mut buffer) = fits.map(|at| spare.remove(at)) else { return vec![0; len] };
-        buffer.truncate(len);
+        buffer.resize(len, 0);
         buffer
     }
 
@@ -70,7 +71,10 @@ mod tests {
         assert_eq!(buffers.take(KEPT_FROM_BYTES)[0], 0, "it is still read");
         drop(part);
         assert_eq!(buffers.take(100)[0], 0, "a small read would hold all of it");
-        assert_eq!(buffers.take(KEPT_FROM_BYTES - 1), vec![7; KEPT_FROM_BYTES - 1]);
+        assert_eq!(buffers.take(KEPT_FROM_BYTES), vec![7; KEPT_FROM_BYTES]);
+        drop(buffers.share(vec![7; 4 * KEPT_FROM_BYTES]));
+        drop(buffers.share(buffers.take(KEPT_FROM_BYTES)));
+        assert_eq!(buffers.take(4 * KEPT_FROM_BYTES)[0], 7, "a short chunk has used it in between");
         (0..5).for_each(|_| drop(buffers.share(vec![7; KEPT_FROM_BYTES])));
         assert_eq!(buffers.0.lock().len(), SPARE_MAX);
     }
