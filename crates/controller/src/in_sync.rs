@@ -72,7 +72,7 @@ impl Controller {
         }
         // A replica that was made anew joins once the metadata have its log dir, which a start of its node goes by.
         let is_placed = |node: NodeId| partition.isr.contains(&node) || self.can_lead(partition, node);
-        if !followers.iter().all(|(node, epoch)| self.is_eligible(*node, *epoch) && is_placed(*node)) {
+        if !followers.iter().all(|(node, epoch)| self.image.may_be_in_sync(*node, *epoch) && is_placed(*node)) {
             return Err(ErrorCode::IneligibleReplica);
         }
         let mut isr: Vec<NodeId> = followers.into_iter().map(|(node, _)| node).collect();
@@ -84,14 +84,6 @@ impl Controller {
         let record = PartitionChangeRecord { partition_id: asked.partition_index, topic_id: topic.id(), ..record };
         records.push((record.into(), self.version().partition_version()));
         Ok(next)
-    }
-
-    /// Whether a replica may be in sync: its broker serves (R09), and is the one that the leader means (R10).
-    fn is_eligible(&self, node: NodeId, epoch: BrokerEpoch) -> bool {
-        self.image.broker(node).is_some_and(|broker| {
-            let is_known = epoch == BrokerEpoch::NONE || broker.epoch() == epoch;
-            is_known && !broker.is_fenced() && !broker.is_shutting_down()
-        })
     }
 }
 

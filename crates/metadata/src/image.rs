@@ -132,6 +132,16 @@ pub fn is_online_dir(directory: Uuid, online: &[Uuid]) -> bool {
 }
 
 impl MetadataImage {
+    /// Whether a replica may be in sync: its broker serves (R09), in the registration that its leader means (R10).
+    /// [`BrokerEpoch::NONE`] means any.
+    #[must_use]
+    pub fn may_be_in_sync(&self, node: NodeId, epoch: BrokerEpoch) -> bool {
+        self.broker(node).is_some_and(|broker| {
+            let is_known = epoch == BrokerEpoch::NONE || broker.epoch() == epoch;
+            is_known && !broker.is_fenced() && !broker.is_shutting_down()
+        })
+    }
+
     /// The last record that it contains.
     #[must_use]
     pub fn provenance(&self) -> Provenance {

@@ -393,16 +393,21 @@ impl Replica {
 
     /// The change of the ISR that is due: followers that were not caught up for `lag_max_ms` go, and those that have
     /// all that is committed come. One at a time is asked for, until [`Replica::follow`] or [`Replica::on_refused`].
-    pub fn wish(&mut self, now: Monotonic, lag_max_ms: i64) -> Option<IsrWish> {
+    ///
+    /// Only followers come that have fetched lately and whose broker `serves`. The controller refuses a wish as a
+    /// whole, so one dead follower that had everything would keep all others out.
+    pub fn wish(&mut self, now: Monotonic, lag_max_ms: i64, serves: impl Fn(Follower) -> bool) -> Option<IsrWish> {
         let (committed, left_out, node) = (self.high_watermark.max(self.epoch_start), self.left_out, self.node);
         let leads = self.leads();
         let others = self.others.as_mut().filter(|others| leads && others.wished.is_none())?;
+        let follower = |progress: &&Progress| Follower { node: progress.node, broker_epoch: progress.broker_epoch };
         let is_wanted = |progress: &&Progress| {
             if others.isr.contains(&progress.node) {
                 return progress.caught_up.plus_millis(lag_max_ms) > now;
             }
             let is_complete = progress.end >= committed && progress.log_start >= others.log_start;
-            progress.broker_epoch.0 >= 0 && (is_complete || left_out.join_complete)
+            let has_fetched = progress.broker_epoch.0 >= 0 && progress.asked.1.plus_millis(lag_max_ms) > now;
+            has_fetched && (is_complete || left_out.join_complete) && serves(follower(progress))
         };
         let wanted: Vec<&Progress> = others.progress.iter().filter(is_wanted).collect();
         let mut isr: Vec<NodeId> = wanted.iter().map(|progress| progress.node).collect();
@@ -410,7 +415,6 @@ impl Replica {
         if isr.len() == others.isr.len() && isr.iter().all(|node| others.isr.contains(node)) {
             return None;
         }
-        let follower = |progress: &&Progress| Follower { node: progress.node, broker_epoch: progress.broker_epoch };
         let followers = wanted.iter().map(follower).collect();
         others.wished = Some(isr);
         Some(IsrWish { followers, leader_epoch: self.leader_epoch, partition_epoch: self.partition_epoch })
@@ -418,9 +422,9 @@ impl Replica {
 
     /// The controller has refused the change of the ISR, and not for a decision that is newer. True when the high
     /// watermark moved. Without an answer, or when there is a newer decision, the change may have been made: the wish
-    /// stays.
-    pub fn on_refused(&mut self) -> bool {
-        if let Some(others) = &mut self.others {
+    /// stays. `partition_epoch` is that of the refused wish: a later one may be under way by now.
+    pub fn on_refused(&mut self, partition_epoch: i32) -> bool {
+        if let Some(others) = self.others.as_mut().filter(|_| partition_epoch == self.partition_epoch) {
             others.wished = None;
         }
         self.advance()

@@ -152,3 +152,17 @@ async fn brokers_that_are_no_controllers_keep_replicas_too() {
     }
     assert_eq!(consume(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
 }
+
+/// Its leader asked for the dead follower too, which had everything, and the controller refused both.
+#[tokio::test]
+async fn one_of_two_dead_followers_is_enough_for_a_partition_to_go_on() {
+    let (mut cluster, client, producer) = begin(Cluster::start_with("one-back", 3, 1, &[]), 3).await;
+    produce(&producer, "t", 0..10).await;
+    cluster.kill(3).await;
+    cluster.kill(2).await;
+    cluster.wait_in_sync("t", 1).await;
+    cluster.run(2);
+    cluster.wait_in_sync("t", 2).await;
+    produce(&producer, "t", 10..20).await;
+    assert_eq!(consume(&client, "t", 20).await, (0..20).collect::<Vec<_>>());
+}

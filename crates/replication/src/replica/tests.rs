@@ -121,22 +121,23 @@ fn who_lags_goes_and_who_has_all_comes_one_change_at_a_time() {
     let mut replica = leader(&[1, 2]);
     replica.on_appended(Offset(20));
     replica.on_durable(Offset(20));
-    assert_eq!(replica.wish(at(1), LAG_MAX_MS), None);
+    assert_eq!(replica.wish(at(1), LAG_MAX_MS, |_| true), None);
     assert!(!replica.on_fetched(at(2), follower(3), Offset(9)));
-    assert_eq!(replica.wish(at(2), LAG_MAX_MS), None, "it lacks records from before this leader's epoch");
+    assert_eq!(replica.wish(at(2), LAG_MAX_MS, |_| true), None, "it lacks records from before this leader's epoch");
     replica.on_fetched(at(3), follower(2), Offset(15));
     replica.on_fetched(at(3), follower(3), Offset(15));
     let wish = IsrWish { followers: vec![follower(2), follower(3)], leader_epoch: LeaderEpoch(4), partition_epoch: 1 };
-    assert_eq!(replica.wish(at(3), LAG_MAX_MS), Some(wish));
-    assert_eq!(replica.wish(at(3), LAG_MAX_MS), None, "it is under way");
+    assert_eq!(replica.wish(at(3), LAG_MAX_MS, |_| true), Some(wish));
+    assert_eq!(replica.wish(at(3), LAG_MAX_MS, |_| true), None, "it is under way");
     replica.on_fetched(at(4), follower(2), Offset(20));
     assert_eq!(replica.high_watermark(), Offset(15), "r08: node 3 may be in sync by now");
-    assert!(replica.on_refused());
+    assert!(!replica.on_refused(0), "that was an earlier wish");
+    assert!(replica.on_refused(1));
     assert_eq!(replica.high_watermark(), Offset(20));
     assert!(replica.follow(at(5), &decision(2, &[1, 2, 3])));
     assert!(!replica.follow(at(5), &decision(2, &[1])), "it is known already");
     replica.on_fetched(at(40_000), follower(2), Offset(20));
-    let wish = replica.wish(at(40_000), LAG_MAX_MS).expect("node 3 has not asked for half a minute");
+    let wish = replica.wish(at(40_000), LAG_MAX_MS, |_| true).expect("node 3 has not asked for half a minute");
     assert_eq!(wish.followers, [follower(2)]);
 }
 
@@ -151,9 +152,9 @@ fn deleted_records_are_gone_from_all_in_sync_and_none_joins_with_them() {
     assert!(!replica.has_deleted(Offset(5)));
     assert!(replica.on_start_told(NodeId(2), Offset(5)) && !replica.on_start_told(NodeId(2), Offset(5)));
     assert!(replica.has_deleted(Offset(5)), "node 3 is not in sync");
-    assert!(!replica.may_join(NodeId(3)) && replica.wish(at(1), LAG_MAX_MS).is_none());
+    assert!(!replica.may_join(NodeId(3)) && replica.wish(at(1), LAG_MAX_MS, |_| true).is_none());
     replica.on_start_told(NodeId(3), Offset(5));
-    assert!(replica.may_join(NodeId(3)) && replica.wish(at(1), LAG_MAX_MS).is_some());
+    assert!(replica.may_join(NodeId(3)) && replica.wish(at(1), LAG_MAX_MS, |_| true).is_some());
     assert!(!replica.has_deleted(Offset(6)));
     replica.on_start_told(NodeId(2), Offset(6));
     assert!(!replica.has_deleted(Offset(6)), "node 3 may be in sync by now");
@@ -169,7 +170,7 @@ fn a_follower_learns_what_is_committed_and_never_more_than_it_has() {
     assert_eq!(replica.fetch_from(), Offset(10), "the leader may count on what is on disk only");
     replica.on_durable(Offset(12));
     assert_eq!(replica.fetch_from(), Offset(12));
-    assert_eq!(replica.wish(at(99_999), LAG_MAX_MS), None);
+    assert_eq!(replica.wish(at(99_999), LAG_MAX_MS, |_| true), None);
     replica.on_truncated(Offset(11));
     assert_eq!((replica.fetch_from(), replica.high_watermark()), (Offset(11), Offset(10)));
 }
@@ -216,4 +217,20 @@ fn a_follower_is_settled_only_in_sync_and_with_everything_committed() {
     assert!(!replica.is_settled(NodeId(2)), "it has yet to hear that the record is committed");
     replica.on_durable(Offset(11));
     assert!(replica.is_settled(NodeId(2)));
+}
+
+/// With too few in sync nothing more was committed, so the dead follower had everything for good, and the partition
+/// stood still until that node came back: found with real processes.
+#[test]
+fn a_dead_follower_that_had_everything_keeps_no_other_one_out() {
+    let mut replica = leader(&[1]);
+    replica.on_fetched(at(1), follower(2), Offset(10));
+    replica.on_fetched(at(1), follower(3), Offset(10));
+    let asked_for = |replica: &Replica, now, fenced| {
+        let wish = replica.clone().wish(at(now), LAG_MAX_MS, |follower| follower.node != NodeId(fenced));
+        wish.map(|wish| wish.followers)
+    };
+    assert_eq!(asked_for(&replica, 2, 3), Some(vec![follower(2)]));
+    replica.on_fetched(at(LAG_MAX_MS), follower(2), Offset(10));
+    assert_eq!(asked_for(&replica, LAG_MAX_MS + 1, -1), Some(vec![follower(2)]), "node 3 fetches no more");
 }

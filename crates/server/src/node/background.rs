@@ -185,7 +185,7 @@ impl Background {
     fn look_for_laggards(&self, now: Monotonic) {
         let lag_max_ms = self.broker.config.number("replica.lag.time.max.ms");
         for (key, partition) in self.broker.partitions.with_keys() {
-            self.broker.replicas.in_sync.look(key, &partition, now, lag_max_ms);
+            self.broker.replicas.in_sync.look(key, &partition, &self.broker.quorum.borrowed_image(), now, lag_max_ms);
         }
     }
 

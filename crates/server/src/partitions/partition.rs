@@ -16,9 +16,10 @@ use arc_swap::ArcSwap;
 use base::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, TopicPartition};
 use config::{Durability, TopicConfig};
 use disks::{Commit, Committer, LogDirHandle, Room};
+use metadata::MetadataImage;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::messages::describe_producers_response::ProducerState;
-use replication::{Decision, IsrWish, Replica};
+use replication::{Decision, Follower, IsrWish, Replica};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use storage::{DiskError, FlushTicket, GivenUp, Log, LogConfig, SyncTicket};
@@ -376,18 +377,19 @@ impl Partition {
     }
 
     /// The change of the replicas in sync that is due, if this node leads.
-    pub(crate) fn isr_wish(&self, now: Monotonic, lag_max_ms: i64) -> Option<IsrWish> {
+    pub(crate) fn isr_wish(&self, now: Monotonic, lag_max_ms: i64, image: &MetadataImage) -> Option<IsrWish> {
+        let serves = |follower: Follower| image.may_be_in_sync(follower.node, follower.broker_epoch);
         let mut state = self.lock();
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);
-        state.replica.wish(now, lag_max_ms)
+        state.replica.wish(now, lag_max_ms, serves)
     }
 
     /// The controller has refused to change the replicas in sync.
-    pub(crate) fn on_isr_refused(&self) {
+    pub(crate) fn on_isr_refused(&self, wish: &IsrWish) {
         let mut state = self.lock();
         let before = state.replica.high_watermark();
-        state.replica.on_refused();
+        state.replica.on_refused(wish.partition_epoch);
         let moved = state.moved(before);
         drop(state);
         moved.tell();

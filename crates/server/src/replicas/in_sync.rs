@@ -4,6 +4,7 @@ use super::Key;
 use crate::broker::Broker;
 use crate::partitions::partition::Partition;
 use base::{ErrorCode, Monotonic};
+use metadata::MetadataImage;
 use parking_lot::Mutex;
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
@@ -31,18 +32,27 @@ pub(crate) struct InSync {
 
 impl InSync {
     /// Asks for a change of the partition's replicas in sync, if one is due.
-    pub(crate) fn look(&self, key: Key, partition: &Arc<Partition>, now: Monotonic, lag_max_ms: i64) {
-        if let Some(wish) = partition.isr_wish(now, lag_max_ms) {
-            self.wishes.lock().insert(key, (Arc::clone(partition), wish));
+    pub(crate) fn look(
+        &self,
+        key: Key,
+        partition: &Arc<Partition>,
+        image: &MetadataImage,
+        now: Monotonic,
+        lag_max_ms: i64,
+    ) {
+        if let Some(wish) = partition.isr_wish(now, lag_max_ms, image) {
+            self.keep([(key, (Arc::clone(partition), wish))]);
             self.has_some.notify_one();
         }
     }
 
     /// Keeps wishes for the next request, unless there are newer ones.
-    fn put_back(&self, wishes: Wishes) {
+    fn keep(&self, wishes: impl IntoIterator<Item = (Key, (Arc<Partition>, IsrWish))>) {
         let mut waiting = self.wishes.lock();
         for (key, wish) in wishes {
-            waiting.entry(key).or_insert(wish);
+            if waiting.get(&key).is_none_or(|(_, known)| known.partition_epoch < wish.1.partition_epoch) {
+                waiting.insert(key, wish);
+            }
         }
     }
 }
@@ -60,7 +70,7 @@ pub(super) async fn run(broker: Arc<Broker>) {
             Ok(response) if response.error_code == ErrorCode::None.code() => settle(&wishes, &response),
             Ok(_) | Err(_) => {
                 // Whether it was carried out is not known. Asked again, the controller says so.
-                in_sync.put_back(wishes);
+                in_sync.keep(wishes);
                 tokio::time::sleep(PAUSE).await;
             }
         }
@@ -99,8 +109,10 @@ fn settle(wishes: &Wishes, response: &AlterPartitionResponse) {
         for answer in &topic.partitions {
             let code = ErrorCode::from_code(answer.error_code);
             let is_refused = matches!(code, Some(ErrorCode::IneligibleReplica | ErrorCode::InvalidRequest));
-            if let Some((partition, _)) = wishes.get(&(topic.topic_id, answer.partition_index)).filter(|_| is_refused) {
-                partition.on_isr_refused();
+            if let Some((partition, wish)) =
+                wishes.get(&(topic.topic_id, answer.partition_index)).filter(|_| is_refused)
+            {
+                partition.on_isr_refused(wish);
             }
         }
     }

@@ -176,9 +176,9 @@ impl World {
             }
             Message::Wish(wish) => self.decide(&wish),
             Message::Refused { epoch, partition_epoch } => {
-                let leader = self.leader_in(epoch);
-                let same = |replica: &&mut Replica| replica.partition_epoch() == partition_epoch;
-                leader.and_then(|at| self.nodes[at].replica.as_mut()).filter(same).map(Replica::on_refused);
+                if let Some(at) = self.leader_in(epoch) {
+                    self.nodes[at].replica.as_mut().map(|replica| replica.on_refused(partition_epoch));
+                }
             }
         }
     }
@@ -241,7 +241,7 @@ impl World {
     }
 
     fn wish(&mut self, at: usize) {
-        let wish = self.nodes[at].replica.as_mut().and_then(|replica| replica.wish(self.now, LAG_MAX_MS));
+        let wish = self.nodes[at].replica.as_mut().and_then(|replica| replica.wish(self.now, LAG_MAX_MS, |_| true));
         self.network.extend(wish.map(Message::Wish));
     }
 

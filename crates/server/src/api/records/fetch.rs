@@ -151,7 +151,7 @@ fn read_one(
         && let SessionTopic::Id(id) = target.key.0
     {
         let lag_max_ms = broker.config.number("replica.lag.time.max.ms");
-        broker.replicas.in_sync.look((id, target.key.1), partition, now, lag_max_ms);
+        broker.replicas.in_sync.look((id, target.key.1), partition, &broker.quorum.borrowed_image(), now, lag_max_ms);
     }
     Ok(read)
 }
