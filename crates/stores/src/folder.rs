@@ -1,7 +1,7 @@
 //! Reads of a store that is a folder. Large ones go from the disk straight into their buffer (`O_DIRECT`).
 //!
-//! Through the page cache, a cold reader would cost a copy and a new page for each 4 KiB, and would push the records of
-//! hot readers out of memory. The reader has a cache of its own.
+//! A read through the page cache costs a copy, and a new page for each 4 KiB. It also pushes the records of hot
+//! consumers out of memory. The reader has a cache of its own.
 
 use crate::buffers::{Buffers, KEPT_FROM_BYTES};
 use bytes::Bytes;
@@ -17,7 +17,7 @@ const BLOCK_BYTES: usize = 4096;
 /// Reads `len` bytes at `position`. It waits for the disk.
 ///
 /// # Errors
-/// Those of the disk; `UnexpectedEof` when the file is shorter.
+/// The disk cannot be read, or the file ends before the last byte (`UnexpectedEof`).
 pub(crate) fn read(file: &File, position: u64, len: usize, buffers: &Arc<Buffers>) -> io::Result<Bytes> {
     // Some file systems refuse the flag, and disks with larger blocks refuse the read: those use the page cache.
     if len >= KEPT_FROM_BYTES && fcntl_setfl(file, OFlags::DIRECT).is_ok() {

@@ -193,7 +193,7 @@ impl Background {
     /// start.
     fn assign(&mut self) {
         let epoch = self.broker.epoch.load(Ordering::Acquire);
-        // One errand at a time, so that an older log dir is not told after a newer one.
+        // Requests are sent one after the other. Otherwise an older assignment could overtake a newer one.
         if epoch < 0 || Arc::strong_count(&self.assigning) > 1 {
             return;
         }

@@ -9,7 +9,7 @@
 //!
 //! Records are confirmed from one folder at a time. A crash within 3 may leave two folders of the name, both with all
 //! records, which a mark tells: the metadata say which one counts. While a `-future` folder is there, a partition
-//! without one of its name is in a log dir that is missing, and is not made anew.
+//! without one of its name is in a log dir that is missing. It is made anew only to copy another node.
 
 use super::Partitions;
 use super::partition::{Checkpoints, NotMoved, Partition, REST_BYTES_MAX, append_piece};
