@@ -15,7 +15,7 @@ const CLEANERS: &str = "there is one cleaner a log dir, so its configs are not c
 const OURS: &str = "a config of ours";
 const AUTHORIZER: &str = "Kafka's authorizer has this config for itself, and shows it to nobody";
 const LOGGERS: &str = "it is the level that the node was started with, and Kafka was started with another";
-const SOONER: &str = "a silent host is noticed within 4 s; in Kafka after 9";
+const SOONER: &str = "a silent host is noticed within 3 s; in Kafka after 9";
 const REPEATED: &str = "Kafka drops one of the two silently; both are appended or read, in their order";
 
 /// A step's label, up to its end or to a `*`, and why it differs.
