@@ -13,7 +13,7 @@ const READY_DEADLINE: Duration = Duration::from_secs(120);
 /// Partitions in one probing request.
 const PROBED_AT_ONCE: i32 = 1_000;
 /// Kafka's controller writes no more records at once.
-const CREATED_AT_ONCE: i32 = 5_000;
+pub const CREATED_AT_ONCE: i32 = 5_000;
 /// Not there yet, or not led yet.
 const NOT_YET: [i16; 4] = [3, 5, 6, 9];
 

@@ -2,6 +2,7 @@
 //! broker.
 
 use super::transactions::on_a_loop;
+use crate::admin::CREATED_AT_ONCE;
 use client::{Admin, Client, ClientOptions, Error, NewTopic, PartitionMetadata, TopicMetadata};
 use conformance::fault::Fault;
 use conformance::process::{CLIENT_DEADLINE, now};
@@ -10,8 +11,6 @@ use std::time::Duration;
 
 /// The pause between two looks at a topic.
 const LOOK: Duration = Duration::from_millis(5);
-/// Kafka's controller writes no more records at once.
-const CREATED_AT_ONCE: i32 = 5_000;
 
 fn run<T>(address: &str, job: impl AsyncFnOnce(Admin) -> Result<T, Error>) -> Result<T, Fault> {
     let options = ClientOptions { api_timeout: CLIENT_DEADLINE, ..ClientOptions::default() };

@@ -110,7 +110,7 @@ fn controller(lab: &Lab<'_>) -> Result<Row, Fault> {
     let case = Case {
         workload: "cluster-controller",
         name: "cluster-controller".to_owned(),
-        load: "the active controller gets SIGKILL; `making` is the time until another node has made a topic. Meanwhile one client \
+        load: "the active controller gets SIGKILL; `making` is the time until another node has made a topic of three replicas. Meanwhile one client \
                writes with acks=all and one reads, in a partition on the two other nodes"
             .to_owned(),
         promise: "default settings",
@@ -137,7 +137,7 @@ fn without_controller(lab: &Lab<'_>, on: &Cluster, number: usize) -> Result<Meas
         // A request that failed may have made its topic all the same, so each attempt has a name of its own.
         let made = || {
             attempt += 1;
-            Ok(admin::create_empty(&address, &format!("made-{number}-{attempt}"), 1, &[]).ok())
+            Ok(replicas::create_wide(&address, &format!("made-{number}-{attempt}"), 1, &[]).ok())
         };
         until(CLIENT_DEADLINE, || "no topic can be made".to_owned(), made)?;
         Ok(now() - begun)

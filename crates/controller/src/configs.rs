@@ -399,7 +399,7 @@ fn check_update_modes(name: &str, values: &Values) -> Result<(), Refusal> {
         }
         Err(Refusal::new(
             ErrorCode::InvalidRequest,
-            format!("Cannot update these configs {why}: Set({})", wrong.join(", ")),
+            format!("Cannot update these configs {why}: [{}]", wrong.join(", ")),
         ))
     };
     let is_fixed = |key: &str, row: &Row| {

@@ -8,22 +8,42 @@ use std::collections::BTreeMap;
 pub(crate) struct Usable {
     pub(crate) node: NodeId,
     pub(crate) rack: Option<String>,
+    /// It is fenced or about to stop. It gets a replica only when no other broker, or no other rack, is left.
+    pub(crate) is_away: bool,
 }
 
-/// Replicas for `partitions` partitions of `factor` replicas each, the preferred leader first. `factor` must not be
-/// more than there are brokers.
+/// Replicas for `partitions` partitions of `factor` replicas each. The preferred leader is first, and is never away.
+///
+/// `factor` must not be more than there are brokers, and at least one of them must not be away.
 pub(crate) fn place(usable: &[Usable], partitions: usize, factor: usize, rng: &mut SeededRng) -> Vec<Vec<NodeId>> {
-    let mut racks: BTreeMap<Option<&str>, Vec<NodeId>> = BTreeMap::new();
+    let ring = ring(usable);
+    let leaders: Vec<usize> = (0..ring.len()).filter(|at| !ring[*at].1.is_away).collect();
+    let start = rng.below(leaders.len() as u64) as usize;
+    let layouts: Vec<Vec<NodeId>> = leaders.iter().map(|leader| replicas(&ring, *leader, factor)).collect();
+    layouts.iter().cycle().skip(start).take(partitions).cloned().collect()
+}
+
+/// The brokers with the numbers of their racks: one rack after the other, a broker of each at a time.
+fn ring(usable: &[Usable]) -> Vec<(usize, &Usable)> {
+    let mut racks: BTreeMap<Option<&str>, Vec<&Usable>> = BTreeMap::new();
     for broker in usable {
-        racks.entry(broker.rack.as_deref()).or_default().push(broker.node);
+        racks.entry(broker.rack.as_deref()).or_default().push(broker);
     }
-    // One rack after the other, a broker of each at a time: neighbours in this order are in different racks.
-    let mut order = Vec::with_capacity(usable.len());
-    for depth in 0..usable.len() {
-        order.extend(racks.values().filter_map(|nodes| nodes.get(depth).copied()));
-    }
-    let start = rng.below(order.len() as u64) as usize;
-    (0..partitions).map(|at| (0..factor).map(|i| order[(start + at + i) % order.len()]).collect()).collect()
+    let layer = |depth| racks.values().enumerate().filter_map(move |(rack, of)| Some((rack, *of.get(depth)?)));
+    (0..usable.len()).flat_map(layer).collect()
+}
+
+/// The broker at `leader`, and followers from the racks with the fewest replicas so far: of those the next in the ring.
+fn replicas(ring: &[(usize, &Usable)], leader: usize, factor: usize) -> Vec<NodeId> {
+    let mut left = [&ring[leader..], &ring[..leader]].concat();
+    let mut in_rack = vec![0; ring.len()];
+    let mut next = || {
+        let best = (0..left.len()).min_by_key(|at| (in_rack[left[*at].0], left[*at].1.is_away));
+        let (rack, broker) = left.remove(best.expect("there are as many brokers as replicas"));
+        in_rack[rack] += 1;
+        broker.node
+    };
+    (0..factor).map(|_| next()).collect()
 }
 
 #[cfg(test)]
@@ -32,9 +52,38 @@ mod tests {
     use base::{NodeId, SeededRng};
     use std::collections::BTreeSet;
 
+    /// Brokers 0, 1, .. in the racks that the letters name; a capital one is away.
+    fn brokers(racks: &str) -> Vec<Usable> {
+        let broker = |(rack, id): (char, i32)| Usable {
+            node: NodeId(id),
+            rack: Some(rack.to_lowercase().to_string()),
+            is_away: rack.is_uppercase(),
+        };
+        racks.chars().zip(0..).map(broker).collect()
+    }
+
+    /// Each different list of three replicas.
+    fn layouts(racks: &str) -> Vec<Vec<i32>> {
+        let placed = place(&brokers(racks), 30, 3, &mut SeededRng::new(1));
+        let ids = placed.iter().map(|replicas| replicas.iter().map(|node| node.0).collect());
+        ids.collect::<BTreeSet<_>>().into_iter().collect()
+    }
+
+    #[test]
+    fn racks_of_different_sizes_have_a_replica_each() {
+        assert_eq!(layouts("aaabc"), [[0, 3, 4], [1, 3, 4], [2, 3, 4], [3, 4, 1], [4, 1, 3]]);
+    }
+
+    #[test]
+    fn a_broker_that_is_away_follows_only_when_no_other_broker_or_rack_is_left() {
+        assert_eq!(layouts("aAa"), [[0, 2, 1], [2, 0, 1]]);
+        assert_eq!(layouts("aAaa"), [[0, 2, 3], [2, 3, 0], [3, 0, 2]]);
+        assert!(layouts("aabbC").iter().all(|replicas| replicas[2] == 4));
+    }
+
     #[test]
     fn replicas_are_distinct_and_racks_differ() {
-        let usable: Vec<_> = (0..6).map(|i| Usable { node: NodeId(i), rack: Some(format!("r{}", i % 3)) }).collect();
+        let usable = brokers("abcabc");
         for replicas in place(&usable, 30, 3, &mut SeededRng::new(1)) {
             let nodes: BTreeSet<_> = replicas.iter().collect();
             let racks: BTreeSet<_> = replicas.iter().map(|node| node.0 % 3).collect();
@@ -44,8 +93,7 @@ mod tests {
 
     #[test]
     fn leaders_are_spread_evenly() {
-        let usable: Vec<_> = (0..4).map(|i| Usable { node: NodeId(i), rack: None }).collect();
-        let placed = place(&usable, 40, 2, &mut SeededRng::new(2));
+        let placed = place(&brokers("aaaa"), 40, 2, &mut SeededRng::new(2));
         for node in 0..4 {
             assert_eq!(placed.iter().filter(|replicas| replicas[0] == NodeId(node)).count(), 10);
         }

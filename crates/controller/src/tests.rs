@@ -281,6 +281,7 @@ fn a_fenced_broker_loses_leadership_and_gets_it_back() {
         (leader(&rig).leader, leader(&rig).leader_epoch, leader(&rig).isr.clone()),
         (NodeId::NONE, LeaderEpoch(1), vec![NodeId(1)])
     );
+    assert_eq!(rig.create(topic("u", 1, 1)).0, ErrorCode::InvalidReplicationFactor, "no broker could lead it");
     let decision = rig.controller.heartbeat(Monotonic(0).plus_millis(9_500), &heartbeat(1, 1, &[]), Offset(0)).unwrap();
     rig.commit(decision);
     assert_eq!((leader(&rig).leader, leader(&rig).leader_epoch), (NodeId(1), LeaderEpoch(2)));

@@ -110,18 +110,25 @@ impl Controller {
     }
 
     fn spread(&mut self, partitions: usize, factor: usize) -> Result<Vec<Vec<NodeId>>, Refusal> {
-        let takes_some =
-            |broker: &&BrokerRegistration| !broker.is_fenced() && !broker.is_shutting_down() && !broker.is_cordoned();
-        let brokers = self.image.brokers().filter(takes_some);
-        let usable: Vec<Usable> =
-            brokers.map(|b| Usable { node: b.node(), rack: b.record.rack.as_deref().map(str::to_owned) }).collect();
+        let usable = |broker: &BrokerRegistration| Usable {
+            node: broker.node(),
+            rack: broker.record.rack.as_deref().map(str::to_owned),
+            is_away: broker.is_fenced() || broker.is_shutting_down(),
+        };
+        let usable: Vec<Usable> = self.image.brokers().filter(|broker| !broker.is_cordoned()).map(usable).collect();
+        let refuse = |why: &str| {
+            let why = format!("Unable to replicate the partition {factor} time(s): {why}");
+            Err(Refusal::new(ErrorCode::InvalidReplicationFactor, why))
+        };
         if factor > usable.len() {
-            let why = format!(
-                "Unable to replicate the partition {factor} time(s): The target replication factor of {factor} cannot be reached \
-                 because only {} broker(s) are registered.",
+            return refuse(&format!(
+                "The target replication factor of {factor} cannot be reached because only {} broker(s) are registered or some \
+                 brokers have all their log directories cordoned.",
                 usable.len()
-            );
-            return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, why));
+            ));
+        }
+        if usable.iter().all(|broker| broker.is_away) {
+            return refuse("All brokers are currently fenced, or have all their log directories cordoned.");
         }
         Ok(place(&usable, partitions, factor, &mut self.rng))
     }

@@ -198,3 +198,25 @@ async fn r37_what_is_read_is_written_once_whatever_is_killed() {
     found.sort_unstable();
     assert_eq!(found, (0..count).collect::<Vec<_>>());
 }
+
+/// As in Kafka, whose placer counts fenced brokers. Apache's `testSendToPartitionWithFollowerShutdownShouldNotTimeout`
+/// (4.3.1) needs it.
+#[tokio::test]
+async fn topics_and_coordinators_of_three_replicas_begin_while_a_node_is_down() {
+    let mut cluster = Cluster::start("one-down", 3);
+    cluster.wait_ready().await;
+    cluster.stop(3).await;
+    let client = client(&cluster).await;
+    make(&client, "t", 1).await;
+    Admin::new(client.clone()).create_partitions("t", PARTITIONS, false).await.expect("it grows");
+    write(&producer(&client).await, 7, true).await;
+    cluster.run(3);
+    cluster.wait_ready().await;
+    for topic in ["t", "__consumer_offsets", "__transaction_state"] {
+        cluster.wait_in_sync(topic, 3).await;
+    }
+    cluster.kill(1).await;
+    for partition in 0..PARTITIONS {
+        assert_eq!(committed(&client, partition, 1).await, [7]);
+    }
+}

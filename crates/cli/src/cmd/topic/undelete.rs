@@ -7,7 +7,7 @@ use super::remote::{self, Copies};
 use crate::options::Format;
 use crate::output::{self, Failure, size};
 use crate::time::{format_millis, now_millis};
-use base::{LeaderEpoch, Uuid};
+use base::{ErrorCode, LeaderEpoch, Uuid};
 use client::{Admin, ConfigResource, Isolation, NewTopic};
 use config::Origin;
 use serde_json::json;
@@ -157,11 +157,17 @@ async fn make(admin: &Admin, name: &str, id: Option<Uuid>) -> Result<(), Failure
     let new = NewTopic {
         name: name.to_owned(),
         partitions: Some(topic.partitions()),
-        replication_factor: Some(replicas.min(brokers)),
+        replication_factor: Some(replicas),
         configs,
         ..NewTopic::default()
     };
-    admin.create_topic(&new, false).await?;
+    match admin.create_topic(&new, false).await {
+        Err(error) if error.code() == Some(ErrorCode::InvalidReplicationFactor) && brokers < replicas => {
+            tracing::warn!("{name} had {replicas} replicas and gets {brokers}: the cluster has no more brokers now");
+            admin.create_topic(&NewTopic { replication_factor: Some(brokers), ..new }, false).await?
+        }
+        made => made?,
+    };
     Ok(())
 }
 
