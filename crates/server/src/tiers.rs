@@ -14,11 +14,13 @@ mod work;
 
 use crate::broker::Broker;
 use crate::partitions::partition::Partition;
-use base::{Offset, Uuid};
+use base::{Monotonic, Offset, Uuid};
 use config::NodeConfig;
 use parking_lot::Mutex;
+use quotas::Bucket;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
+use std::time::Duration;
 use stores::{ObjectStore, Reader, Store, StoreSettings};
 use tiers::{Event, Place, RemoteLog, RemoteSegment};
 use tokio::runtime::Handle;
@@ -42,6 +44,8 @@ pub(crate) struct Tiers {
     reads: OnceLock<Handle>,
     /// `remote.log.reader.max.pending.tasks`.
     reads_max: Arc<Semaphore>,
+    /// The bytes that `remote.log.manager.fetch.max.bytes.per.second` still allows.
+    read_budget: Mutex<Bucket>,
 }
 
 /// The metadata as far as they were read.
@@ -88,6 +92,7 @@ impl Tiers {
             read_to: watch::Sender::default(),
             reads: OnceLock::new(),
             reads_max: Arc::new(Semaphore::new(reads_max)),
+            read_budget: Mutex::new(Bucket::full(Monotonic(0), Duration::ZERO, 0.0)),
         })))
     }
 

@@ -13,6 +13,9 @@ use std::sync::Arc;
 
 /// Position, length and address of a direct read are multiples of this. Few disks have larger blocks.
 const BLOCK_BYTES: usize = 4096;
+/// Bytes of one direct read. A sync of a log on the same disk waits for the reads before it: larger ones
+/// would hold up producers, and bring little more.
+const SLICE_BYTES: usize = 256 << 10;
 
 /// Reads `len` bytes at `position`. It waits for the disk.
 ///
@@ -40,7 +43,8 @@ fn read_blocks(file: &File, position: u64, len: usize, buffers: &Arc<Buffers>) -
     let blocks = &mut buffer[start..][..(before + len).next_multiple_of(BLOCK_BYTES)];
     let mut filled = 0;
     while filled < before + len {
-        match file.read_at(&mut blocks[filled..], position - before as u64 + filled as u64) {
+        let end = blocks.len().min(filled + SLICE_BYTES);
+        match file.read_at(&mut blocks[filled..end], position - before as u64 + filled as u64) {
             Ok(0) => return Err(io::ErrorKind::UnexpectedEof.into()),
             Ok(read) => filled += read,
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}

@@ -19,6 +19,9 @@ use tokio::task::JoinHandle;
 const KNOWN_MAX: Duration = Duration::from_secs(10);
 /// How long a client waits for the answer that tells of an error.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
+const READ_LIMIT: &str = "remote.log.manager.fetch.max.bytes.per.second";
+/// After a rest, the limit on reads lets so much of a second's bytes pass at once.
+const BURST: Duration = Duration::from_millis(50);
 
 /// Records that a consumer asks for, and that are in tiered storage only.
 pub(crate) struct Wanted {
@@ -31,7 +34,7 @@ pub(crate) struct Wanted {
 }
 
 /// Batches of tiered storage. A clone shares their bytes.
-#[derive(Clone)]
+#[derive(Clone, Default)]
 pub(crate) struct TieredRecords {
     pub(crate) records: Records,
     /// For readers of committed records.
@@ -69,12 +72,28 @@ fn refusal(fault: &Fault) -> Refusal {
 }
 
 /// Begins to read. The reading goes on when nobody waits for it any more: what it brings is in the cache then.
+///
+/// Reads keep to `remote.log.manager.fetch.max.bytes.per.second` (KIP-956). A read that would have to wait for most of
+/// [`wait_max`] brings no records, so that the limit is not spent on answers that come too late.
 pub(crate) fn begin(broker: &Broker, wanted: Wanted) -> Result<Reading<TieredRecords>, Refusal> {
     let off =
         || Refusal::new(ErrorCode::KafkaStorageError, "the records are in tiered storage, which is off on this node");
     let tiers = Arc::clone(broker.tiers.as_ref().ok_or_else(off)?);
     let key = broker.key_of(&wanted.partition.tp)?;
-    Arc::clone(&tiers).spawn(async move { tiers.read(key, wanted).await })
+    let limit = broker_config(&broker.config, &broker.quorum.borrowed_image(), READ_LIMIT);
+    let limit = limit.and_then(|limit| limit.parse().ok()).unwrap_or(i64::MAX) as f64;
+    let (turn, wait_max) = (tiers.read_budget.lock().debt(broker.clock.monotonic(), BURST, limit), wait_max(broker));
+    Arc::clone(&tiers).spawn(async move {
+        if !turn.is_zero() {
+            tokio::time::sleep(turn.min(wait_max)).await;
+        }
+        if turn > wait_max / 2 {
+            return Ok(TieredRecords::default());
+        }
+        let read = tiers.read(key, wanted).await?;
+        tiers.read_budget.lock().take(read.records.len() as f64);
+        Ok(read)
+    })
 }
 
 /// How long a consumer waits for records from there (`remote.fetch.max.wait.ms`). Its next fetch finds them in the
@@ -135,7 +154,7 @@ impl Tiers {
         cover.map(|segment| Copied { place: Arc::clone(place), segment: Arc::new(segment.clone()) }).collect()
     }
 
-    async fn read(self: Arc<Self>, key: Key, wanted: Wanted) -> Result<TieredRecords, Refusal> {
+    async fn read(&self, key: Key, wanted: Wanted) -> Result<TieredRecords, Refusal> {
         let Wanted { partition, offset, bytes_max, at_least_one, isolation } = wanted;
         self.wait_for(key).await?;
         let copies = self.copies(key, &partition, offset);

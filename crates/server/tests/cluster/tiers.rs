@@ -3,6 +3,8 @@
 use super::nodes::{Cluster, until};
 use crate::{PATIENCE, client, consume, read};
 use client::{Admin, Client, ConfigResource, Isolation, NewTopic, Producer, ProducerOptions, ToSend, Transactional};
+use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use protocol::wire::Records;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use testing::Scratch;
@@ -255,4 +257,37 @@ async fn undelete(nodes: i32) {
     admin.alter_configs(&ConfigResource::Broker(None), &at_once).await.expect("it is changed");
     admin.delete_topic("t").await.expect("it is deleted");
     until("the store is empty", async || objects(&store).is_empty()).await;
+}
+
+/// Bytes of records that one Fetch at this offset brings.
+async fn fetched_bytes(client: &Client, offset: i64) -> usize {
+    let topic_id = client.refresh_topic("t", false).await.expect("the topic is there").id;
+    let partition = FetchPartition { fetch_offset: offset, partition_max_bytes: 100_000, ..FetchPartition::default() };
+    let topics = vec![FetchTopic { topic_id, partitions: vec![partition], ..FetchTopic::default() }];
+    let channel = client.any_channel().await.expect("the node answers");
+    let frame = client.send(&channel, &FetchRequest { topics, ..FetchRequest::default() }).await.expect("an answer");
+    let response = frame.decode().expect("a sound answer");
+    let data = &response.responses[0].partitions[0];
+    assert_eq!(data.error_code, 0);
+    if let Records::Bytes(bytes) = &data.records { bytes.len() } else { 0 }
+}
+
+/// KIP-956.
+#[tokio::test]
+async fn reads_of_tiered_storage_keep_to_their_limit_and_local_ones_go_on() {
+    const LIMIT: &str = "remote.log.manager.fetch.max.bytes.per.second";
+    let store = Scratch::new("tiers-limit");
+    let configs = [configs(&store), vec![(LIMIT, "1")]].concat();
+    let cluster = Cluster::start_with("tiered-limit", 1, 1, &configs);
+    cluster.wait_ready().await;
+    let client = client(&cluster).await;
+    make_tiered(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
+    fill(&client, 0..3_000).await;
+    until("a segment leaves the disk", async || offset(&client, EARLIEST_LOCAL).await > 0).await;
+    until("the first read passes", async || fetched_bytes(&client, 0).await > 0).await;
+    assert_eq!(fetched_bytes(&client, 0).await, 0, "the first one has used up the limit for a day");
+    assert!(fetched_bytes(&client, 2_999).await > 0);
+    let lifted = BTreeMap::from([(LIMIT.to_owned(), Some("1000000000".to_owned()))]);
+    Admin::new(client.clone()).alter_configs(&ConfigResource::Broker(None), &lifted).await.expect("it is altered");
+    assert!(consume(&client, "t", 3_000).await == (0..3_000).collect::<Vec<u32>>());
 }

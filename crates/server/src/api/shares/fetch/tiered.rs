@@ -7,7 +7,6 @@ use crate::tiers::{self, TieredRecords, Wanted, wait_max};
 use base::{ErrorCode, Offset, Refusal};
 use share::sessions::Place;
 use std::sync::Arc;
-use stores::Records;
 
 /// Bytes that are brought at once; one batch comes whole, however large.
 const BYTES_MAX: usize = 1 << 20;
@@ -23,7 +22,7 @@ pub(super) struct Brought {
 pub(super) async fn bring(broker: &Broker, caller: &Caller, plan: &Plan, (place, from): (Place, i64)) -> Brought {
     let read = match begin(broker, plan, place, from) {
         Ok(reading) => match caller.timers().within(wait_max(broker), reading).await {
-            None => Ok(TieredRecords { records: Records::default(), aborted: None }),
+            None => Ok(TieredRecords::default()),
             Some(read) => read.unwrap_or_else(|_| {
                 Err(Refusal::new(ErrorCode::UnknownServerError, "a read of tiered storage broke an invariant"))
             }),
