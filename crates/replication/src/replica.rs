@@ -436,8 +436,13 @@ impl Replica {
     /// commits a record nor admits the follower to the ISR.
     #[must_use]
     pub fn fetch_from(&self) -> Offset {
-        let is_catching_up = self.others.as_ref().is_some_and(|others| self.log_end < others.told);
-        if is_catching_up { self.log_end } else { self.own_end() }
+        if self.is_catching_up() { self.log_end } else { self.own_end() }
+    }
+
+    /// Whether this is a follower whose log ends below the high watermark that its leader told last.
+    #[must_use]
+    pub fn is_catching_up(&self) -> bool {
+        !self.leads() && self.others.as_ref().is_some_and(|others| self.log_end < others.told)
     }
 
     /// The leader has answered that everything below `high_watermark` is committed; true when it moved.

@@ -7,6 +7,9 @@ use base::{Offset, Uuid};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+/// The largest piece in which Linux keeps a file in memory, with pages of 4 KiB.
+const FOLIO_BYTES_MAX: u64 = 2 << 20;
+
 /// Names the log that bytes in the write-ahead file belong to: its folder in the log dir, and the id of its topic,
 /// since another topic may get a folder of the same name (R30).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -65,6 +68,19 @@ pub struct SyncTicket {
     pub cuts: u64,
     /// Under which key the bytes may stand in the write-ahead file; `None` for a log that is always synced itself.
     pub key: Option<WriteAheadKey>,
+}
+
+impl SyncTicket {
+    /// Tells the system that the ticket's bytes, which are on disk by now, will not be read soon.
+    pub fn drop_behind(&self) {
+        for write in &self.writes {
+            // The system drops whole folios only, so the one at the end of the round before is still there.
+            let from = write.from - write.from % FOLIO_BYTES_MAX;
+            if let Some(file) = write.file.get() {
+                file.drop_behind(from, usize::try_from(write.to - from).unwrap_or(usize::MAX));
+            }
+        }
+    }
 }
 
 /// The files that must be synced so that recovery need not look at a log below an offset: its segments, indexes,

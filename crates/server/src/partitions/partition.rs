@@ -550,8 +550,13 @@ impl Commit for Partition {
         state.replica.on_durable(up_to);
         let mut moved = state.moved(before);
         moved.woken.extend(state.waiting_for(Event::Durable));
+        let is_catching_up = state.replica.is_catching_up();
         drop(state);
         moved.tell();
+        // Gigabytes of old records would push the new ones of other partitions out of memory.
+        if is_catching_up {
+            ticket.drop_behind();
+        }
     }
 
     fn failed(&self, of: &Committer, error: &DiskError) {

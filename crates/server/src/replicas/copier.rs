@@ -420,8 +420,8 @@ fn nudge(peers: &dyn Peers, leader: &Address, follower: &ReplicaState, timeout: 
 }
 
 fn tell(partition: &Partition, refusal: &Refusal) {
-    // An answer that came late is no fault.
-    if refusal.code != ErrorCode::NotLeaderOrFollower {
+    // An answer that came after a change of leaders, or after the topic's deletion, is no fault.
+    if !matches!(refusal.code, ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition) {
         tracing::error!(partition = %partition.tp, %refusal, "the partition cannot be copied");
     }
 }

@@ -77,8 +77,9 @@ impl Partition {
         // Records that the leader has deleted go here too.
         let start = log_start.min(state.replica.high_watermark());
         state.wanted_start = state.wanted_start.max(start);
-        // The copier asks for a commit at once, unless it is catching up.
-        let enqueue = if state.replica.fetch_from() == end { state.queue(Queued::Later) } else { Queued::No };
+        // A copier that catches up does not wait for its commit, and so does not ask for one. Small rounds keep the
+        // disk free for others.
+        let enqueue = if state.replica.fetch_from() == end { state.queue(Queued::Now) } else { Queued::No };
         drop(state);
         self.enqueue(enqueue);
         wake(woken);
