@@ -215,7 +215,13 @@ pub(crate) fn start(config: NodeConfig) -> Result<Node, Failure> {
 /// and needs the node until then.
 pub(crate) fn serve(node: Node, stop: impl FnOnce()) -> Result<(), Failure> {
     let bound: SocketAddr = node.bound();
-    let ended = wait_for_the_end(&node, || say_ready(bound));
+    let ended = wait_for_the_end(&node, || {
+        say_ready(bound)?;
+        if let Err(error) = crate::allocator::release_program() {
+            tracing::info!(%error, "the pages of the program that only the start needed stay in memory");
+        }
+        Ok(())
+    });
     tracing::info!("stopping");
     notify(STOPPING);
     stop();
