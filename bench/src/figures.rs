@@ -97,6 +97,12 @@ pub const CLEANING: Figure = lower("cleaning", "s");
 pub const CLEANING_CPU: Figure = lower("CPU of cleaning", "s");
 /// As the p99 of a client that appends meanwhile.
 pub const P99_BESIDE: Figure = lower("p99 meanwhile", "us");
+/// The same beside a process that only writes and syncs as many bytes on the same disk.
+pub const P99_BESIDE_WRITER: Figure = lower("p99 beside a bare writer", "us");
+/// From a producer to a consumer that waits for its records.
+pub const P99_TAILING: Figure = lower("producer to consumer p99", "us");
+/// The same while the node does something large for another client.
+pub const P99_TAILING_BESIDE: Figure = lower("producer to consumer p99 meanwhile", "us");
 /// A decision on a right, among few ACLs.
 pub const DECISION: Figure = lower("a decision", "ns");
 /// The same among ten thousand.

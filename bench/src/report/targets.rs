@@ -9,7 +9,8 @@ use super::Report;
 use crate::figures::{
     CLEANING_CPU, COMMIT, CONNECTION, CPU_BYTES, CPU_RECORDS, CPU_REQUEST, DECISION, DECISION_OF_MANY, FDATASYNC,
     Figure, GROUP_COMMIT, LOADED, MEMORY, OFF_JAVA_READS, OFF_JAVA_WRITES, OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES, P50,
-    P99, P99_BESIDE, RATE, RECORDS, REPLICA_OF_FIVE, REPLICA_OF_ONE, REPLICA_OF_TWENTY, REQUESTS, START, Series,
+    P99, P99_BESIDE, P99_TAILING, P99_TAILING_BESIDE, RATE, RECORDS, REPLICA_OF_FIVE, REPLICA_OF_ONE,
+    REPLICA_OF_TWENTY, REQUESTS, START, Series,
 };
 use crate::lab::{CEILING, KAFKA, THALWEG, THALWEG_PAGECACHE};
 
@@ -215,7 +216,15 @@ const OF_ONE_NODE: &[Target] = &[
     }),
     target(
         "tiers-read",
-        "the same: p99 of a hot consumer beside it, of its p99 without, medians",
+        "the same: p99 from a producer to a hot consumer beside it, of that without, medians",
+        AtMost(1.3),
+        |run| {
+            Some(ours(run, "tiers-read", P99_TAILING_BESIDE)?.median() / ours(run, "tiers-read", P99_TAILING)?.median())
+        },
+    ),
+    target(
+        "tiers-read",
+        "the same: p99 of empty fetches beside it, of their p99 without, medians",
         AtMost(1.3),
         |run| Some(ours(run, "tiers-read", P99_BESIDE)?.median() / ours(run, "tiers-read", P99)?.median()),
     ),

@@ -6,7 +6,8 @@ use super::{Done, Entry};
 use crate::admin;
 use crate::cluster::{Cluster, NODES};
 use crate::figures::{
-    CATCH_UP, Contest, FDATASYNC, IDLE, MAKING, MEMORY, Measure, P99, P99_BESIDE, RATE, RELED, Row, SLOWEST_PRODUCE,
+    CATCH_UP, Contest, FDATASYNC, IDLE, MAKING, MEMORY, Measure, P50, P99, P99_BESIDE, P99_BESIDE_WRITER, RATE, RELED,
+    Row, SLOWEST_PRODUCE,
 };
 use crate::lab::{CEILING, KAFKA, Lab, Ours, THALWEG, await_folders};
 use crate::load::bystander::{beside, one_record, pause};
@@ -26,6 +27,8 @@ pub(super) const TWO_IN_SYNC: &[(&str, &str)] = &[("min.insync.replicas", "2")];
 const PROMISE: &str = "three replicas, min.insync.replicas=2, acks=all. `thalweg` answers when all three have the batch on disk; \
     `thalweg pagecache` and Kafka when all three have it in memory. CPU and memory are those of the three together";
 const PARTITIONS: i32 = 10_000;
+/// The default of `replica.fetch.max.bytes`.
+const FETCHED_BYTES: usize = 1 << 20;
 /// A cluster gets this long to finish its work before it counts as idle, and is then watched as long.
 const REST: Duration = Duration::from_secs(5);
 /// A JVM gets this much load of a case before it is measured.
@@ -67,7 +70,7 @@ impl Stream {
             name: self.name.to_owned(),
             load: format!(
                 "batches of {kib} KiB, one connection, {depth} in flight. The ceiling is the disk: three threads with a file each \
-                 write {depth} batches and sync them, again and again"
+                 write {depth} batches and sync them, again and again; its p50 is that of one such round"
             ),
             promise: PROMISE,
         };
@@ -105,7 +108,7 @@ impl Stream {
         let paths = NODES.map(|id| lab.scene.path(&format!("copy-{id}")));
         let block = vec![1; self.batch_bytes * self.depth];
         let (until, started) = (Until::new(lab.options.time, lab.options.bytes_max() / 3), now());
-        let counts = on_each(3, |at| {
+        let mut counts = on_each(3, |at| {
             let path = &paths[at as usize];
             let (file, mut counts) = (std::fs::File::create(path).during(path.display())?, Counts::default());
             while !until.is_over(now(), counts.bytes) {
@@ -117,7 +120,11 @@ impl Stream {
         })?;
         let rate = counts.bytes as f64 / 3e6 / (now() - started).as_secs_f64();
         paths.iter().try_for_each(|path| std::fs::remove_file(path).during(path.display()))?;
-        Ok(Measure::default().with(RATE, rate).with(FDATASYNC, fdatasync(&lab.scene.path("fdatasync"))?))
+        let [round] = counts.quantiles([0.5]);
+        Ok(Measure::default()
+            .with(RATE, rate)
+            .with(P50, round)
+            .with(FDATASYNC, fdatasync(&lab.scene.path("fdatasync"))?))
     }
 }
 
@@ -133,7 +140,8 @@ fn catch_up(lab: &Lab<'_>) -> Result<Row, Fault> {
         name: "cluster-catch-up".to_owned(),
         load: format!(
             "a follower has missed {:.2} GB; timed from the start of its process until it is in sync. `rate` is what one node takes \
-             with acks=1 and no replicas. p99 is that of a client with acks=all on the two other nodes",
+             with acks=1 and no replicas. p99 is that of a client with acks=all on the two other nodes. All nodes have one \
+             disk; the bare writer puts as many bytes on it, with a sync for each MiB",
             lab.options.bytes_max() as f64 / 1e9
         ),
         promise: "default settings",
@@ -166,10 +174,22 @@ fn follower_away(lab: &Lab<'_>, on: &Cluster, number: usize) -> Result<Measure, 
         replicas::await_all(&address, &missed, 1, replicas::is_whole)?;
         Ok(now() - started)
     })?;
-    delete(on, &missed).and_then(|()| delete(on, &other))?;
+    delete(on, &missed)?;
+    let ((), mut control) = beside(&address, &asks, || write_and_sync(lab))?;
+    delete(on, &other)?;
     let ([usual], [slow]) = (quiet[0].quantiles([0.99]), meanwhile[0].quantiles([0.99]));
     let rates = Measure::default().with(RATE, megabytes / seconds).with(CATCH_UP, megabytes / took.as_secs_f64());
-    Ok(rates.with(P99, usual).with(P99_BESIDE, slow))
+    Ok(rates.with(P99, usual).with(P99_BESIDE, slow).with(P99_BESIDE_WRITER, control[0].quantiles([0.99])[0]))
+}
+
+/// Does to the disk what a follower does that catches up, without a broker.
+fn write_and_sync(lab: &Lab<'_>) -> Result<(), Fault> {
+    let (path, block) = (lab.scene.path("bare-writer"), vec![1; FETCHED_BYTES]);
+    let file = std::fs::File::create(&path).during(path.display())?;
+    for position in (0..lab.options.bytes_max()).step_by(FETCHED_BYTES) {
+        file.write_all_at(&block, position).and_then(|()| file.sync_data()).during(path.display())?;
+    }
+    std::fs::remove_file(&path).during(path.display())
 }
 
 fn crowded(lab: &Lab<'_>) -> Result<Row, Fault> {

@@ -8,12 +8,14 @@ use super::Entry;
 use crate::admin;
 use crate::connection::Connection;
 use crate::figures::{
-    Contest, MEMORY, Measure, P99, P99_BESIDE, RATE, REPLICA_OF_FIVE, REPLICA_OF_ONE, REPLICA_OF_TWENTY, Row,
+    Contest, MEMORY, Measure, P99, P99_BESIDE, P99_TAILING, P99_TAILING_BESIDE, RATE, REPLICA_OF_FIVE, REPLICA_OF_ONE,
+    REPLICA_OF_TWENTY, Row,
 };
 use crate::lab::{CEILING, Lab, THALWEG};
 use crate::load::bystander::{Ask, beside};
-use crate::load::counts::Until;
+use crate::load::counts::{Counts, Until};
 use crate::load::drain::fetched;
+use crate::load::end_to_end;
 use crate::load::produce::{Plan, pipeline};
 use crate::load::replicas;
 use crate::rounds::Case;
@@ -30,6 +32,9 @@ use std::time::Duration;
 
 const COLD: &str = "tiers-cold";
 const HOT: &str = "tiers-hot";
+const TAILED: &str = "tiers-tailed";
+/// A tailing consumer gets a record in each such time. It connects anew after so many, and so meets every event loop.
+const TAILING: (Duration, u32) = (Duration::from_millis(1), 100);
 /// Of a segment, and of what the node fetches of the store at a time.
 const SEGMENT_BYTES: u64 = 128 << 20;
 const CHUNK_BYTES: usize = 4 << 20;
@@ -132,19 +137,39 @@ fn read_topic(address: &str, bytes_wanted: u64) -> Result<u64, Fault> {
     Ok(bytes)
 }
 
+/// Does `work` while a consumer tails a topic that has `written` records. Returns the p99 from producer to consumer.
+fn tailing_beside(
+    address: &str,
+    written: &mut i64,
+    work: impl FnOnce() -> Result<u64, Fault> + Send,
+) -> Result<f64, Fault> {
+    let ((gap, count), mut counts) = (TAILING, Counts::default());
+    std::thread::scope(|scope| {
+        let working = scope.spawn(work);
+        while !working.is_finished() {
+            let plan = end_to_end::Plan { topic: TAILED, acks: -1, record: 200, start: *written };
+            counts.merge(end_to_end::on_schedule(address, &plan, count, gap)?);
+            *written += i64::from(count);
+        }
+        working.join().map_err(|_| Fault::Failed("the reader's thread panicked".to_owned()))?
+    })?;
+    Ok(counts.quantiles([0.99])[0])
+}
+
 fn read(lab: &Lab<'_>) -> Result<Row, Fault> {
     let store = lab.scene.path("tiers-read");
     let on = lab.start(THALWEG, &tiered(lab.plan(THALWEG)?, &store))?;
     let segment = SEGMENT_BYTES.to_string();
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", "1"), ("segment.bytes", &*segment)];
     admin::create(&on.address, COLD, 1, &configs)?;
-    admin::create(&on.address, HOT, 1, &[])?;
+    [HOT, TAILED].into_iter().try_for_each(|topic| admin::create(&on.address, topic, 1, &[]))?;
     fill(&on.address, lab.options.bytes_max() + SEGMENT_BYTES)?;
     await_copies(&on.folder(COLD, 0), SEGMENT_BYTES)?;
     let objects = objects(&store)?;
     // Correlation id and throttle time stand before the error.
     let hot = [Ask { name: "Fetch", request: requests::fetch(HOT, 0, 0, 1 << 20), error_at: 8 }];
     let (mut itself, mut through) = (Contest::new(CEILING), Contest::new(THALWEG));
+    let mut written = 0;
     for _ in 0..lab.options.rounds {
         evict(&objects)?;
         let begun = now();
@@ -158,7 +183,12 @@ fn read(lab: &Lab<'_>) -> Result<Row, Fault> {
         let [slow] = meanwhile[0].quantiles([0.99]);
         let rate = bytes as f64 / 1e6 / (now() - begun).as_secs_f64();
         let memory = usage::memory_mib(on.pid())?;
-        through.add(Measure::default().with(RATE, rate).with(P99, usual).with(P99_BESIDE, slow).with(MEMORY, memory));
+        let measure = Measure::default().with(RATE, rate).with(P99, usual).with(P99_BESIDE, slow).with(MEMORY, memory);
+        evict(&objects)?;
+        let usual = tailing_beside(&on.address, &mut written, || read_store(&objects))?;
+        evict(&objects)?;
+        let slow = tailing_beside(&on.address, &mut written, || read_topic(&on.address, bytes))?;
+        through.add(measure.with(P99_TAILING, usual).with(P99_TAILING_BESIDE, slow));
     }
     on.stop()?;
     let case = Case {
@@ -166,8 +196,9 @@ fn read(lab: &Lab<'_>) -> Result<Row, Fault> {
         name: "tiers-read".to_owned(),
         load: format!(
             "{:.1} GB that are only in tiered storage, a folder that is not in memory, read once from the beginning by one client in \
-             fetches of 4 MiB; the ceiling is reading the same files. p99 is that of a client whose records are in memory, while \
-             another process reads the store, and while the node does",
+             fetches of 4 MiB; the ceiling is reading the same files. Each p99 is taken while another process reads the store, and \
+             while the node does: of a client that asks an empty partition without a pause, and from a producer of 1,000 records a \
+             second with acks=all to the consumer that waits for them",
             lab.options.bytes_max() as f64 / 1e9
         ),
         promise: "default settings",
