@@ -42,9 +42,10 @@ async function send (by, topic, words) {
 
 const COMMANDS = {
   async create (topic, partitions, ...words) {
-    const configEntries = Object.entries(optionsOf(words)).map(([name, value]) => ({ name, value }))
+    const { replicas, ...configs } = optionsOf(words)
+    const configEntries = Object.entries(configs).map(([name, value]) => ({ name, value }))
     // The rig waits for the leaders. The client would give up where a broker has yet to hear of the topic.
-    await admin.createTopics({ waitForLeaders: false, topics: [{ topic, numPartitions: Number(partitions), configEntries }] })
+    await admin.createTopics({ waitForLeaders: false, topics: [{ topic, numPartitions: Number(partitions), replicationFactor: Number(replicas ?? 1), configEntries }] })
     say('created')
   },
   async send (topic, ...words) {

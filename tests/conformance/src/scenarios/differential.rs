@@ -47,7 +47,9 @@ fn test() -> Command {
     let mut command = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()));
     // The test's message stands at the end of its output, and not a backtrace.
     command.current_dir(workspace()).env("RUST_BACKTRACE", "0");
-    command.args(["test", "--quiet", "-p", "server", "--test", "differential", "--", "--exact", TEST]);
+    // The same packages as in `cargo xtask test`: with others, features differ and the server is compiled once more.
+    command.args(["test", "--quiet", "--workspace", "--exclude", "sim", "--exclude", "fuzz"]);
+    command.args(["--test", "differential", "--", "--exact", TEST]);
     command
 }
 

@@ -42,7 +42,10 @@ func main() {
 
 func run(ctx context.Context, addresses []string, w []string) error {
 	common := []kgo.Opt{kgo.SeedBrokers(addresses...), kgo.MetadataMinAge(100 * time.Millisecond),
-		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression())}
+		kgo.RecordPartitioner(kgo.ManualPartitioner()), kgo.ProducerBatchCompression(kgo.NoCompression()),
+		// By default each request to a silent node takes 10 to 20 s, and a run of 50 cuts an hour.
+		kgo.DialTimeout(time.Second), kgo.RequestTimeoutOverhead(time.Second), kgo.ProduceRequestTimeout(2 * time.Second),
+		kgo.RetryBackoffFn(func(int) time.Duration { return 100 * time.Millisecond })}
 	switch w[0] {
 	case "make":
 		return create(ctx, common)

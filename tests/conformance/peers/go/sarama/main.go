@@ -105,11 +105,16 @@ func said(err error, what string) error {
 
 func create(w []string) error {
 	configs := map[string]*string{}
+	replicas := int16(1)
 	for _, word := range w[2:] {
 		name, value, _ := strings.Cut(word, "=")
-		configs[name] = &value
+		if name == "replicas" {
+			replicas = int16(words.Number(value))
+		} else {
+			configs[name] = &value
+		}
 	}
-	detail := &sarama.TopicDetail{NumPartitions: int32(words.Number(w[1])), ReplicationFactor: 1, ConfigEntries: configs}
+	detail := &sarama.TopicDetail{NumPartitions: int32(words.Number(w[1])), ReplicationFactor: replicas, ConfigEntries: configs}
 	return said(admin.CreateTopic(w[0], detail, false), "created")
 }
 
