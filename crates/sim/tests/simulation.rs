@@ -81,6 +81,16 @@ fn everything_that_must_hold_holds_among_three_nodes() {
     assert_eq!(never.collect::<Vec<_>>(), [], "a situation in which others have lost records does not come about");
 }
 
+/// In the first run a log dir failed while a partition was made in it, and the node made a second folder in another
+/// one. In the second, retention went on while the end of the run read a partition.
+#[test]
+fn what_was_found_among_three_nodes_stays_found() {
+    for seed in [4_085, 8_526] {
+        let outcome = run(&Options::cluster(seed, STEPS, 3));
+        assert_eq!(outcome.breach, None, "{}\nseed {seed}", outcome.trace);
+    }
+}
+
 /// Steps of the runs that found something.
 const FOUND_STEPS: u64 = 2_000;
 /// The clients of the runs below, which are older than transactions.

@@ -95,7 +95,7 @@ impl Partitions {
         let written = self.each_dir(dirs, |handle, new| {
             storage::sync_files(handle.dir.disk().as_ref(), handle.dir.path(), &new.beside)
         });
-        opened.retain_mut(|(missing, Opened { dir, log, is_new, .. })| {
+        self.keep_made(opened, |missing, Opened { dir, log, is_new, .. }| {
             let named = match is_new {
                 false => return true,
                 true if written[*dir] => self.dirs[*dir].failing(log.name_topic_id().and_then(|()| log.ticket())),
@@ -112,7 +112,18 @@ impl Partitions {
             storage::commit(handle.dir.disk().as_ref(), handle.dir.path(), None, &new.names)?;
             handle.write_ahead.settle()
         });
-        opened.retain(|(_, log)| !log.is_new || named[log.dir]);
+        self.keep_made(opened, |_, log| !log.is_new || named[log.dir]);
+    }
+
+    /// Does a step of their making with all, and takes those out for which it fails.
+    fn keep_made(
+        &self,
+        opened: &mut Vec<(Missing<'_>, Opened)>,
+        mut step: impl FnMut(&Missing<'_>, &mut Opened) -> bool,
+    ) {
+        for (missing, log) in opened.extract_if(.., |(missing, log)| !step(missing, log)) {
+            self.note_half_made(&missing, log.dir);
+        }
     }
 
     /// Does `sync` in every log dir that has new partitions; says where it succeeded. A failure is the dir's end.
@@ -156,7 +167,8 @@ impl Partitions {
                 match self.choose_dir(missing, counts) {
                     Ok(at) => {
                         dirs[at].absent.clone().map_or(Ok(()), Err)?;
-                        (at, self.dirs[at].failing(self.make(tp, at, Arc::clone(config)))?, true)
+                        let made = self.dirs[at].failing(self.make(tp, at, Arc::clone(config)));
+                        (at, made.inspect_err(|_| self.note_half_made(missing, at))?, true)
                     }
                     Err(away) => return Ok(Err(away)),
                 }
@@ -164,7 +176,8 @@ impl Partitions {
         };
         counts[at] += 1;
         if is_new {
-            dirs[at].beside.push(self.dirs[at].failing(log.write_topic_id_beside(id))?);
+            let beside = self.dirs[at].failing(log.write_topic_id_beside(id));
+            dirs[at].beside.push(beside.inspect_err(|_| self.note_half_made(missing, at))?);
         }
         log.release_files();
         let high_watermark = found.map_or(Offset::ZERO, |found| found.high_watermark);

@@ -166,6 +166,15 @@ impl Partitions {
         }
     }
 
+    /// Keeps a partition in the log dir in which its making has failed. A folder may be left there, and a second one in
+    /// another log dir would keep the node from its next start.
+    pub(super) fn note_half_made(&self, missing: &Missing<'_>, dir: usize) {
+        self.note_place(missing, dir);
+        if self.dirs[dir].is_offline() {
+            self.away.lock().insert(missing.tp.clone(), missing.id);
+        }
+    }
+
     /// Says where a partition is, when the metadata has it elsewhere.
     pub(super) fn note_place(&self, missing: &Missing<'_>, dir: usize) {
         if let Some(id) =

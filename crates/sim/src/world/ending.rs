@@ -6,6 +6,7 @@ use crate::application::Application;
 use crate::clients::{STATIC_TOPICS, fetch_offsets, plain_fetch, read};
 use crate::link::Link;
 use crate::model::{Change, Key};
+use base::ErrorCode;
 use protocol::frame;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::fetch_request::FetchRequest;
@@ -242,12 +243,19 @@ impl World {
         self.close_books().await;
     }
 
+    /// The highest offset at which a replica of a partition starts.
+    fn latest_start(&self, key: Key) -> i64 {
+        let views = self.machines.iter().filter_map(|machine| machine.node.as_ref()).flat_map(SteppedNode::partitions);
+        let replicas = views.filter(|view| (view.topic_id, view.partition.partition.0) == key);
+        replicas.map(|view| view.log_start.0).max().unwrap_or(0)
+    }
+
     async fn inspect_partition(&mut self, key: Key) {
         let views = self.machines.iter().filter_map(|machine| machine.node.as_ref()).flat_map(SteppedNode::partitions);
         let Some(view) = views.into_iter().find(|view| (view.topic_id, view.partition.partition.0) == key) else {
             return self.model.breach(format!("{key:?} is not there any more"));
         };
-        let (log_start, end) = (view.log_start.0, view.log_end.0);
+        let (mut log_start, end) = (view.log_start.0, view.log_end.0);
         let (mut at, mut all) = (log_start, Vec::new());
         let floor = self.model.log(key).floor();
         for _ in 0..ASK_TURNS {
@@ -273,6 +281,12 @@ impl World {
                         // Not committed yet.
                         self.turn().await;
                     }
+                }
+                // Retention has gone on meanwhile. Whether a log may start there is checked after each step.
+                Ok(Some((code, ..))) if code == ErrorCode::OffsetOutOfRange.code() && self.latest_start(key) > at => {
+                    log_start = self.latest_start(key);
+                    at = log_start;
+                    all.clear();
                 }
                 other => return self.model.breach(format!("{key:?} cannot be read at {at}: {other:?}")),
             }
