@@ -9,9 +9,11 @@ use conformance::process::now;
 use std::time::Duration;
 
 /// A broker may still be opening thousands of partitions.
-const READY_DEADLINE: Duration = Duration::from_secs(120);
+const READY_DEADLINE: Duration = Duration::from_secs(300);
 /// Partitions in one probing request.
 const PROBED_AT_ONCE: i32 = 1_000;
+/// Kafka's followers of 10,000 new partitions take longer than a Produce may.
+const REQUEST_TIMED_OUT: i16 = 7;
 /// Kafka's controller writes no more records at once.
 pub const CREATED_AT_ONCE: i32 = 5_000;
 /// Not there yet, or not led yet.
@@ -58,7 +60,7 @@ fn expect_one(reply: &[u8], with_message: bool) -> Result<(), Fault> {
 }
 
 /// Produces one record to each partition, again where the broker is not ready. A refused batch is not written, so each
-/// partition then holds exactly one.
+/// partition then holds exactly one, unless its followers were too slow for the request's timeout.
 pub fn probe(address: &str, topic: &str, partitions: &[i32], acks: i16) -> Result<(), Fault> {
     let mut connection = Connection::open(address)?;
     let one = batch::records(1, 1);
@@ -74,7 +76,7 @@ pub fn probe(address: &str, topic: &str, partitions: &[i32], acks: i16) -> Resul
             for (partition, error) in produced(connection.ask(&mut request)?)? {
                 match error {
                     0 => {}
-                    error if NOT_YET.contains(&error) => again.push(partition),
+                    error if NOT_YET.contains(&error) || error == REQUEST_TIMED_OUT => again.push(partition),
                     error => return fail(format!("partition {partition} answers error {error}")),
                 }
             }

@@ -48,7 +48,7 @@ pub fn interleave<C: Named>(
     mut round: impl FnMut(&C, Round) -> Result<Measure, Fault>,
 ) -> Result<Row, Fault> {
     // One that is much slower than asked for must not take the time of the others' next workloads.
-    let patience = (options.time.mul_f64(PATIENCE) + AROUND) * (options.rounds as u32 + 1);
+    let patience = (options.time.mul_f64(PATIENCE) + AROUND) * options.rounds as u32;
     let mut spent = vec![Duration::ZERO; contestants.len()];
     let mut contests: Vec<Contest> = contestants.iter().map(|one| Contest::new(one.name())).collect();
     for number in 0..=options.rounds {
@@ -59,8 +59,9 @@ pub fn interleave<C: Named>(
             }
             let started = now();
             let measure = round(one, at).during(format!("{}, round {number} of {}", case.name, one.name()))?;
-            *spent += now() - started;
+            // The warm-up of a JVM is long on purpose.
             if number > 0 {
+                *spent += now() - started;
                 contest.add(measure);
             }
         }

@@ -31,8 +31,9 @@ const PARTITIONS: i32 = 10_000;
 const FETCHED_BYTES: usize = 1 << 20;
 /// A cluster gets this long to finish its work before it counts as idle, and is then watched as long.
 const REST: Duration = Duration::from_secs(5);
-/// A JVM gets this much load of a case before it is measured.
-const WARM_UP: Duration = Duration::from_secs(8);
+/// A JVM gets this much load of a case before it is measured. Three of them share two cores with their compilers.
+const WARM_UP: Duration = Duration::from_secs(45);
+const WARM_UP_BYTES_MAX: u64 = 2 << 30;
 
 /// A producer that sends batches to a single partition.
 #[derive(Clone, Copy)]
@@ -91,9 +92,12 @@ impl Stream {
         await_topic(&address, &topic)?;
         let batch = batch::batch(self.batch_bytes, 100);
         let plan = Plan { topic: &topic, acks: -1, depth: self.depth, partitions: 0..1, batch: &batch };
-        let time = if on.name == KAFKA && round.number == 0 { WARM_UP } else { lab.options.time };
+        let (time, bytes_max) = match on.name == KAFKA && round.number == 0 {
+            true => (WARM_UP, WARM_UP_BYTES_MAX),
+            false => (lab.options.time, lab.options.bytes_max() / 3),
+        };
         let (cpu, started) = (on.cpu_seconds()?, now());
-        let counts = pipeline(&address, &plan, &Until::new(time, lab.options.bytes_max() / 3))?;
+        let counts = pipeline(&address, &plan, &Until::new(time, bytes_max))?;
         let (seconds, cpu_seconds) = ((now() - started).as_secs_f64(), on.cpu_seconds()? - cpu);
         if round.checked {
             check(&address, &topic, 0, &Expected::copies(&batch, counts.requests))?;
@@ -198,11 +202,12 @@ fn crowded(lab: &Lab<'_>) -> Result<Row, Fault> {
         name: "cluster-partitions".to_owned(),
         load: format!(
             "a topic of {PARTITIONS} partitions is made, until each has taken a record with acks=all; p99 is that of a client of another \
-             topic meanwhile. Then the cluster rests, and then a node gets SIGKILL"
+             topic meanwhile. Then the cluster rests, and then a node gets SIGKILL. Kafka has one round, which takes it minutes"
         ),
         promise: PROMISE,
     };
-    take_turns(case, &lab.clusters(Ours::Default)?, |_| lab.options.rounds, |on, number| crowd(lab, on, number))
+    let rounds = |on: &Cluster| if on.name == KAFKA { 1 } else { lab.options.rounds };
+    take_turns(case, &lab.clusters(Ours::Default)?, rounds, |on, number| crowd(lab, on, number))
 }
 
 fn crowd(lab: &Lab<'_>, on: &Cluster, number: usize) -> Result<Measure, Fault> {
