@@ -99,6 +99,8 @@ pub const CLEANING_CPU: Figure = lower("CPU of cleaning", "s");
 pub const P99_BESIDE: Figure = lower("p99 meanwhile", "us");
 /// The same beside a process that only writes and syncs as many bytes on the same disk.
 pub const P99_BESIDE_WRITER: Figure = lower("p99 beside a bare writer", "us");
+/// The same beside a process that only reads as many bytes and sends them over loopback.
+pub const P99_BESIDE_RELAY: Figure = lower("p99 beside a bare relay", "us");
 /// From a producer to a consumer that waits for its records.
 pub const P99_TAILING: Figure = lower("producer to consumer p99", "us");
 /// The same while the node does something large for another client.

@@ -8,8 +8,8 @@ use super::Entry;
 use crate::admin;
 use crate::connection::Connection;
 use crate::figures::{
-    Contest, MEMORY, Measure, P99, P99_BESIDE, P99_TAILING, P99_TAILING_BESIDE, RATE, REPLICA_OF_FIVE, REPLICA_OF_ONE,
-    REPLICA_OF_TWENTY, Row,
+    Contest, MEMORY, Measure, P99, P99_BESIDE, P99_BESIDE_RELAY, P99_TAILING, P99_TAILING_BESIDE, RATE,
+    REPLICA_OF_FIVE, REPLICA_OF_ONE, REPLICA_OF_TWENTY, Row,
 };
 use crate::lab::{CEILING, Lab, THALWEG};
 use crate::load::bystander::{Ask, beside};
@@ -26,7 +26,8 @@ use conformance::node;
 use conformance::process::{now, until};
 use rustix::fs::Advice;
 use std::fs::File;
-use std::io::Read;
+use std::io::{Read, Write};
+use std::net::{TcpListener, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -107,13 +108,33 @@ fn evict(objects: &[PathBuf]) -> Result<(), Fault> {
 
 /// Reads the store itself, as fast as one reader can.
 fn read_store(objects: &[PathBuf]) -> Result<u64, Fault> {
+    copy_store(objects, &mut std::io::sink())
+}
+
+/// The least that serving the store takes: its bytes are read and sent to a receiver that drops them.
+fn relay_store(objects: &[PathBuf]) -> Result<u64, Fault> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let mut sender = TcpStream::connect(listener.local_addr()?)?;
+    let (mut receiver, _) = listener.accept()?;
+    std::thread::scope(|scope| {
+        let sending = scope.spawn(move || copy_store(objects, &mut sender));
+        let mut buffer = vec![0; CHUNK_BYTES];
+        while receiver.read(&mut buffer)? > 0 {}
+        sending.join().map_err(|_| Fault::Failed("the sender's thread panicked".to_owned()))?
+    })
+}
+
+fn copy_store(objects: &[PathBuf], to: &mut impl Write) -> Result<u64, Fault> {
     let (mut buffer, mut bytes) = (vec![0; CHUNK_BYTES], 0);
     for path in objects {
         let mut file = File::open(path).during(path.display())?;
         loop {
             match file.read(&mut buffer).during(path.display())? {
                 0 => break,
-                read => bytes += read as u64,
+                read => {
+                    to.write_all(&buffer[..read])?;
+                    bytes += read as u64;
+                }
             }
         }
     }
@@ -185,6 +206,9 @@ fn read(lab: &Lab<'_>) -> Result<Row, Fault> {
         let memory = usage::memory_mib(on.pid())?;
         let measure = Measure::default().with(RATE, rate).with(P99, usual).with(P99_BESIDE, slow).with(MEMORY, memory);
         evict(&objects)?;
+        let (_, mut control) = beside(&on.address, &hot, || relay_store(&objects))?;
+        let measure = measure.with(P99_BESIDE_RELAY, control[0].quantiles([0.99])[0]);
+        evict(&objects)?;
         let usual = tailing_beside(&on.address, &mut written, || read_store(&objects))?;
         evict(&objects)?;
         let slow = tailing_beside(&on.address, &mut written, || read_topic(&on.address, bytes))?;
@@ -198,7 +222,8 @@ fn read(lab: &Lab<'_>) -> Result<Row, Fault> {
             "{:.1} GB that are only in tiered storage, a folder that is not in memory, read once from the beginning by one client in \
              fetches of 4 MiB; the ceiling is reading the same files. Each p99 is taken while another process reads the store, and \
              while the node does: of a client that asks an empty partition without a pause, and from a producer of 1,000 records a \
-             second with acks=all to the consumer that waits for them",
+             second with acks=all to the consumer that waits for them. The bare relay reads the files and sends them \
+             to a socket, without a broker",
             lab.options.bytes_max() as f64 / 1e9
         ),
         promise: "default settings",
