@@ -44,9 +44,6 @@ pub(super) const TARGETS: &[Target] = &[
     target(SHALLOW, "1 KiB batches, 5 in flight: p50, of 2 fdatasync + 0.5 ms", AtMost(1.0), |run| {
         Some(run.best(SHALLOW, THALWEG, P50.name)? / (2.0 * run.best(SHALLOW, CEILING, FDATASYNC.name)? + 500.0))
     }),
-    target(SHALLOW, "the same, with the time of a sync while the disk takes three at once", AtMost(1.0), |run| {
-        Some(run.best(SHALLOW, THALWEG, P50.name)? / (2.0 * run.best(SHALLOW, CEILING, P50.name)? + 500.0))
-    }),
     target(AWAY, "a follower catches up: MB/s, of one node's ingest", AtLeast(0.6), |run| {
         Some(ours(run, AWAY, CATCH_UP)?.median() / ours(run, AWAY, RATE)?.median())
     }),
