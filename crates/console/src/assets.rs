@@ -25,7 +25,6 @@ const ASSETS: &[Asset] = assets! {
     "index.html": PAGE,
     "icon.svg": "image/svg+xml",
     "console.css": "text/css; charset=utf-8",
-    "start.js": SCRIPT,
     "main.js": SCRIPT,
     "dom.js": SCRIPT,
     "ask.js": SCRIPT,
