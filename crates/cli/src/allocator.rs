@@ -1,7 +1,7 @@
 //! The binary's memory: its allocator, and the pages of its own file.
 //!
-//! The allocator keeps what was freed, page by page, and gives pages back to the system while it is asked for others. A
-//! node at rest asks for none.
+//! The allocator keeps what was freed, page by page, and gives pages back to the system while it is asked for others.
+//! A node at rest asks for none.
 
 #![expect(
     unsafe_code,

@@ -33,7 +33,8 @@ fn ring(usable: &[Usable]) -> Vec<(usize, &Usable)> {
     (0..usable.len()).flat_map(layer).collect()
 }
 
-/// The broker at `leader`, and followers from the racks with the fewest replicas so far: of those the next in the ring.
+/// The broker at `leader` and its followers. Each follower is the next broker in the ring whose rack has the fewest
+/// replicas so far.
 fn replicas(ring: &[(usize, &Usable)], leader: usize, factor: usize) -> Vec<NodeId> {
     let mut left = [&ring[leader..], &ring[..leader]].concat();
     let mut in_rack = vec![0; ring.len()];

@@ -20,7 +20,7 @@ const KNOWN_MAX: Duration = Duration::from_secs(10);
 /// How long a client waits for the answer that tells of an error.
 const PAUSE_MAX: Duration = Duration::from_secs(1);
 const READ_LIMIT: &str = "remote.log.manager.fetch.max.bytes.per.second";
-/// After a rest, the limit on reads lets so much of a second's bytes pass at once.
+/// After a rest, the limit on reads lets the bytes of this much time pass at once.
 const BURST: Duration = Duration::from_millis(50);
 
 /// Records that a consumer asks for, and that are in tiered storage only.

@@ -77,8 +77,8 @@ impl Partition {
         // Records that the leader has deleted go here too.
         let start = log_start.min(state.replica.high_watermark());
         state.wanted_start = state.wanted_start.max(start);
-        // A copier that catches up does not wait for its commit, and so does not ask for one. Small rounds keep the
-        // disk free for others.
+        // The copier asks for a commit itself, unless it is catching up. Then the commit begins here, at once: small
+        // rounds keep the disk free for others.
         let enqueue = if state.replica.fetch_from() == end { state.queue(Queued::Now) } else { Queued::No };
         drop(state);
         self.enqueue(enqueue);
