@@ -32,6 +32,10 @@ pub const CEILING: &str = "ceiling";
 pub const THALWEG: &str = "thalweg";
 /// Our node with `log.durability=pagecache`.
 pub const THALWEG_PAGECACHE: &str = "thalweg pagecache";
+/// The build of `--beside`, as it comes.
+pub const OTHER: &str = "other build";
+/// The same with `log.durability=pagecache`.
+pub const OTHER_PAGECACHE: &str = "other build pagecache";
 /// Apache Kafka 4.4.0.
 pub const KAFKA: &str = "kafka";
 
@@ -187,6 +191,7 @@ impl<'a> Lab<'a> {
     pub fn nodes(&self, ours: Ours) -> Result<Vec<Rc<Contestant>>, Fault> {
         let node = |name| match (ours, name) {
             (Ours::Tls, KAFKA) => self.secured(name, "kafka tls"),
+            (Ours::Tls, OTHER) => self.secured(name, "other build tls"),
             (Ours::Tls, _) => self.secured(name, "thalweg tls"),
             _ => self.shared(name),
         };
@@ -223,7 +228,9 @@ impl<'a> Lab<'a> {
             Ours::PageCache => &[THALWEG_PAGECACHE],
             Ours::Both => &[THALWEG, THALWEG_PAGECACHE],
         };
-        ours.iter().copied().chain(self.options.kafka.then_some(KAFKA)).collect()
+        let others = ours.iter().filter(|_| self.options.beside.is_some());
+        let others = others.map(|name| if *name == THALWEG { OTHER } else { OTHER_PAGECACHE });
+        ours.iter().copied().chain(others).chain(self.options.kafka.then_some(KAFKA)).collect()
     }
 
     /// The bare kernel work, in a process of its own.
@@ -242,7 +249,9 @@ impl<'a> Lab<'a> {
         for (key, value) in COMMON {
             plan = plan.with(key, value);
         }
-        Ok(if name == THALWEG_PAGECACHE { plan.with("log.durability", "pagecache") } else { plan })
+        plan.program = self.options.beside.clone().filter(|_| [OTHER, OTHER_PAGECACHE].contains(&name));
+        let is_pagecache = [THALWEG_PAGECACHE, OTHER_PAGECACHE].contains(&name);
+        Ok(if is_pagecache { plan.with("log.durability", "pagecache") } else { plan })
     }
 
     /// Starts a node of its own for one workload.

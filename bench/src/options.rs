@@ -14,12 +14,14 @@ const CLUSTER: &str = "cluster";
 
 /// How it is called.
 pub const USAGE: &str =
-    "usage: cargo xtask bench [--against kafka] [--rounds N] [--seconds S] [--out DIR] [--cluster] [WORKLOAD..]
+    "usage: cargo xtask bench [--against kafka] [--beside PROGRAM] [--rounds N] [--seconds S] [--out DIR] [--cluster]
+                         [WORKLOAD..]
        cargo xtask bench --list | --gate [--record] | --page DIR
 
   WORKLOAD          workloads, or how names of cases begin (--list shows both); none: all of one node
   --cluster         all cases of three nodes; the same as the workload `cluster`
   --against kafka   Apache Kafka takes its turns too
+  --beside PROGRAM  another build of Thalweg takes its turns too
   --rounds N        rounds beside the warm-up [5]
   --seconds S       length of a round [0.8]
   --out DIR         where results.json, the page and its plots go [target/bench]
@@ -45,6 +47,8 @@ pub enum Task {
 pub struct Options {
     /// Apache Kafka takes part.
     pub kafka: bool,
+    /// Another build of Thalweg that takes part.
+    pub beside: Option<PathBuf>,
     /// Rounds beside the warm-up.
     pub rounds: usize,
     /// Of a round.
@@ -84,6 +88,7 @@ pub fn parse(words: Vec<String>) -> Result<Task, Fault> {
     }
     let mut options = Options {
         kafka: false,
+        beside: None,
         rounds: ROUNDS,
         time: Duration::from_secs_f64(SECONDS),
         out: conformance::rig::workspace().join("target/bench"),
@@ -99,6 +104,7 @@ pub fn parse(words: Vec<String>) -> Result<Task, Fault> {
                 "kafka" => options.kafka = true,
                 other => return fail(format!("`{other}` cannot be had as a contestant\n{USAGE}")),
             },
+            "--beside" => options.beside = Some(PathBuf::from(value("a program")?)),
             "--rounds" => options.rounds = rounds(&value("a number")?)?,
             "--seconds" => options.time = Duration::from_secs_f64(number(&value("a number")?)?),
             "--out" => options.out = PathBuf::from(value("a folder")?),

@@ -36,6 +36,8 @@ pub struct Plan {
     pub second: Option<PathBuf>,
     /// The address of its machine.
     pub host: String,
+    /// Another build of Thalweg than the rig's.
+    pub program: Option<PathBuf>,
     /// The words before the program, for a process on another machine than the rig's.
     through: Vec<String>,
     /// Where clients connect.
@@ -76,6 +78,7 @@ impl Plan {
             data: folder.join(format!("data{number}")),
             second: None,
             host: "127.0.0.1".to_owned(),
+            program: None,
             through: Vec::new(),
             port,
             controller_port,
@@ -188,6 +191,7 @@ impl Plan {
     /// The same folder, ports and config for the other kind of broker.
     pub fn taken_over_by(&self, kind: Kind) -> Plan {
         Plan {
+            program: self.program.clone(),
             kind,
             data: self.data.clone(),
             second: self.second.clone(),
@@ -252,7 +256,7 @@ impl Plan {
         match self.kind {
             Kind::Kafka => scene.java(|java| java.tool("kafka.tools.StorageTool", &args)).map(|_| ()),
             Kind::Thalweg => {
-                let mut command = Command::new(peers::thalweg()?);
+                let mut command = Command::new(self.program()?);
                 run(command.arg("storage").args(&args), CLIENT_DEADLINE).map(|_| ())
             }
         }
@@ -308,8 +312,12 @@ impl Plan {
         Ok(Node { kind: self.kind, address, running, first_reply })
     }
 
+    fn program(&self) -> Result<PathBuf, Fault> {
+        self.program.clone().map_or_else(peers::thalweg, Ok)
+    }
+
     fn thalweg(&self) -> Result<Command, Fault> {
-        let mut command = Command::new(peers::thalweg()?);
+        let mut command = Command::new(self.program()?);
         command.arg("server");
         if self.configured {
             self.write_config()?;
