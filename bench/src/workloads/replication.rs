@@ -167,11 +167,13 @@ fn follower_away(lab: &Lab<'_>, on: &Cluster, number: usize) -> Result<Measure, 
         Ok::<_, Fault>((counts.bytes as f64 / 1e6, (now() - started).as_secs_f64()))
     };
     let (megabytes, seconds) = fill(&alone, 1)?;
-    delete(on, &alone)?;
     on.stop(3)?;
     fill(&missed, -1)?;
     let asks = [one_record(&other)];
     let ((), mut quiet) = beside(&address, &asks, || pause(lab.options.time))?;
+    // A virtual machine writes to memory that was just freed several times as fast as to other. The rate of one node
+    // follows the deletions of the round before, so the catching up follows a deletion too.
+    delete(on, &alone)?;
     let (took, mut meanwhile) = beside(&address, &asks, || {
         let started = now();
         on.start_again(lab.scene, 3)?;
