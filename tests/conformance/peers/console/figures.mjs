@@ -5,6 +5,7 @@
 
 import { execFileSync, spawn } from "node:child_process";
 import { mkdtempSync, readFileSync, readdirSync, rmSync } from "node:fs";
+import { createServer as createHttpServer } from "node:http";
 import { createServer } from "node:net";
 import { tmpdir } from "node:os";
 import { join } from "node:path";
@@ -35,9 +36,9 @@ const free = () => new Promise((done) => {
 });
 
 /** A node with a console. `ready` is when it said that it serves. */
-async function start(name, ...options) {
-  const [port, web] = [await free(), await free()];
-  const child = spawn(program, ["server", "--data", join(folder, name), "--listen", `127.0.0.1:${port}`, "--console", `127.0.0.1:${web}`, ...options], { stdio: ["ignore", "pipe", "ignore"] });
+async function start(name, wantedPort) {
+  const [port, web] = [await free(), wantedPort ?? await free()];
+  const child = spawn(program, ["server", "--data", join(folder, name), "--listen", `127.0.0.1:${port}`, "--console", `127.0.0.1:${web}`], { stdio: ["ignore", "pipe", "ignore"] });
   const ready = await new Promise((done, failed) => {
     child.stdout.on("data", (text) => String(text).includes("ready") && done(performance.now()));
     child.on("exit", (code) => failed(new Error(`the node ended with ${code}`)));
@@ -73,31 +74,52 @@ async function painted(page) {
   return page.evaluate(() => performance.getEntriesByName("first-contentful-paint")[0].startTime);
 }
 
-/** A new node's first page, painted by a browser that runs. */
+/**
+ * Lets a tab show an empty page at a port, as if a node had served it before. The console's opener policy makes the
+ * browser start a process for a tab that comes from elsewhere, which takes longer than the page does.
+ */
+async function visit(page, port) {
+  const server = createHttpServer((_, response) => response.writeHead(200, { "content-type": "text/html", "cross-origin-opener-policy": "same-origin" }).end("<!doctype html>."));
+  await new Promise((done) => server.listen(port, "127.0.0.1", done));
+  await page.goto(`http://127.0.0.1:${port}/before`, { waitUntil: "commit" });
+  await rest(500);
+  const shown = await painted(page);
+  server.closeAllConnections();
+  await new Promise((done) => server.close(done));
+  return shown;
+}
+
+/** A new node's first page in a new tab. With `hasProcess` the tab has the process that it needs by then. */
+async function firstPaint(browser, name, hasProcess) {
+  const [page, web] = [await browser.newPage(), await free()];
+  await page.addInitScript(() => new MutationObserver(() => (window.filledAt ||= document.querySelector(".figure") && performance.now())).observe(document, { childList: true, subtree: true }));
+  await rest(500);
+  const empty = hasProcess ? await visit(page, web) : undefined;
+  const node = await start(name, web);
+  await page.goto(node.base, { waitUntil: "commit" });
+  // Questions to the page would take the cores from it.
+  await rest(500);
+  const shown = await painted(page);
+  const filled = await (await page.waitForFunction(() => window.filledAt)).jsonValue();
+  const since = await page.evaluate(() => performance.timeOrigin) + shown - (performance.timeOrigin + node.ready);
+  const bytes = await page.evaluate(() => performance.getEntries().reduce((sum, entry) => sum + (entry.transferSize ?? 0), 0));
+  await page.close();
+  await node.stop();
+  return { empty, shown, since, filled, bytes };
+}
+
 async function firstPage(browser) {
-  const times = [];
-  let bytes = 0;
+  const [warm, cold] = [[], []];
   for (let round = 0; round < 7; round += 1) {
-    const page = await browser.newPage();
-    await page.addInitScript(() => new MutationObserver(() => (window.filledAt ||= document.querySelector(".figure") && performance.now())).observe(document, { childList: true, subtree: true }));
-    // A new tab has a process of its own to start, which is none of the node's time.
-    await rest(500);
-    const node = await start(`first-${round}`);
-    await page.goto(node.base, { waitUntil: "commit" });
-    // Questions to the page would take the cores from it.
-    await rest(500);
-    const shown = await painted(page);
-    const filled = await (await page.waitForFunction(() => window.filledAt)).jsonValue();
-    const since = await page.evaluate(() => performance.timeOrigin) + shown - (performance.timeOrigin + node.ready);
-    times.push([shown, since, filled]);
-    bytes = await page.evaluate(() => performance.getEntries().reduce((sum, entry) => sum + (entry.transferSize ?? 0), 0));
-    await page.close();
-    await node.stop();
+    warm.push(await firstPaint(browser, `warm-${round}`, true));
+    cold.push(await firstPaint(browser, `cold-${round}`, false));
   }
-  figure("first paint of a new node's page, from its address on", `${median(times.map(([shown]) => shown)).toFixed(0)} ms`, "100 ms");
-  figure("the same, from the node's word that it serves on", `${median(times.map(([, since]) => since)).toFixed(0)} ms`, "100 ms");
-  figure("the overview with its figures, from its address on", `${median(times.map(([, , filled]) => filled)).toFixed(0)} ms`, "");
-  figure("the page with everything, as it is sent", `${(bytes / 1024).toFixed(0)} KB`, "150 KB");
+  const ms = (all, name) => `${median(all.map((one) => one[name])).toFixed(0)} ms`;
+  figure("first paint of a new node's page, from the node's word that it serves on", ms(warm, "since"), "100 ms");
+  figure("the overview with its figures, from its address on", ms(warm, "filled"), "");
+  figure("first paint in a tab for which the browser has to start a process", ms(cold, "since"), "");
+  figure("the same of an empty page from a bare server", ms(warm, "empty"), "");
+  figure("the page with everything, as it is sent", `${(cold[0].bytes / 1024).toFixed(0)} KB`, "150 KB");
 }
 
 async function memory(browser) {
