@@ -7,13 +7,18 @@
 //! since a partition stands in it at most twice. The committer does not know what a log is; a [`Commit`] does.
 
 use base::{Clock, Monotonic};
-use parking_lot::{Condvar, Mutex};
+use parking_lot::{Condvar, Mutex, MutexGuard};
 use std::sync::Arc;
+use std::time::Duration;
 use storage::{DiskError, SyncTicket};
 
 /// The longest time in milliseconds between an append that no request waits for and the begin of its commit. If this
 /// were longer, an acks=all commit could wait until tens of megabytes of acks=1 data are synced.
 pub const LAG_MS_MAX: i64 = 10;
+
+/// [`Committer::commit_here`] keeps its caller only while rounds are this short. Beside a longer sync the two changes
+/// of threads that it saves do not count.
+const QUICK_ROUND: Duration = Duration::from_millis(2);
 
 /// Something with unsynced bytes on this committer's log dir.
 ///
@@ -23,9 +28,13 @@ pub trait Commit: Send + Sync {
     /// Clears the "queued" mark and says what must be synced; `None` when nothing is.
     fn ticket(&self, of: &Committer) -> Result<Option<SyncTicket>, DiskError>;
     /// Everything up to the ticket's end is on disk.
-    fn synced(&self, ticket: &SyncTicket);
+    fn synced(self: Arc<Self>, ticket: &SyncTicket);
     /// The disk failed: the replica must be treated as having lost everything since the last good sync (R25).
     fn failed(&self, of: &Committer, error: &DiskError);
+    /// The time that it gave to [`Committer::remind`] has come. `at` is that time.
+    fn reminded(self: Arc<Self>, at: Monotonic) {
+        let _ = at;
+    }
 }
 
 #[derive(Default)]
@@ -34,6 +43,13 @@ struct Queue {
     /// Those that nobody waits for, and when their commit is due.
     later: Vec<Arc<dyn Commit>>,
     due: Option<Monotonic>,
+    /// See [`Committer::remind`]. Each lasts a few milliseconds.
+    reminders: Vec<(Monotonic, Arc<dyn Commit>)>,
+    /// A round is under way, and whether the committer's thread waits for its end.
+    is_busy: bool,
+    is_put_off: bool,
+    /// How long the last round took.
+    last_round: Duration,
     closing: bool,
     /// The first error of the log dir, and whether it was told.
     broken: Option<DiskError>,
@@ -48,12 +64,13 @@ pub struct Round {
     tickets: Vec<SyncTicket>,
     /// Why nothing may be synced any more.
     error: Option<DiskError>,
+    began: Monotonic,
 }
 
 impl Round {
     /// Asks the members for what they have written so far.
-    fn collect(of: &Committer, members: Vec<Arc<dyn Commit>>, error: Option<DiskError>) -> Round {
-        let mut round = Round { members, dirty: Vec::new(), tickets: Vec::new(), error };
+    fn collect(of: &Committer, members: Vec<Arc<dyn Commit>>, error: Option<DiskError>, began: Monotonic) -> Round {
+        let mut round = Round { members, dirty: Vec::new(), tickets: Vec::new(), error, began };
         for at in 0..round.members.len() {
             if round.error.is_some() {
                 break;
@@ -87,6 +104,11 @@ impl Queue {
     /// Those that nobody waits for are due.
     fn is_late(&self, now: Monotonic) -> bool {
         self.due.is_some_and(|due| due <= now || self.closing || self.broken.is_some())
+    }
+
+    /// When there is something to do that nothing else will tell of.
+    fn next_due(&self) -> Option<Monotonic> {
+        self.reminders.iter().map(|(at, _)| *at).chain(self.due).min()
     }
 
     fn take(&mut self, now: Monotonic) -> Vec<Arc<dyn Commit>> {
@@ -148,6 +170,40 @@ impl Committer {
         }
     }
 
+    /// As [`Committer::enqueue_all`], but the caller makes the round itself if none is under way and the disk has been
+    /// quick. `sync` and `lost` are those of [`Committer::run`].
+    pub fn commit_here(
+        &self,
+        members: Vec<Arc<dyn Commit>>,
+        sync: &dyn Fn(&[SyncTicket]) -> Result<(), DiskError>,
+        lost: &dyn Fn(&DiskError),
+    ) {
+        let mut queue = self.queue.lock();
+        if queue.is_busy || queue.last_round > QUICK_ROUND {
+            drop(queue);
+            return self.enqueue_all(members);
+        }
+        queue.dirty.extend(members);
+        drop(queue);
+        self.commit(sync, lost);
+    }
+
+    /// Calls [`Commit::reminded`] at `at`, or once the round is over that is under way then.
+    pub fn remind(&self, at: Monotonic, member: Arc<dyn Commit>) {
+        let mut queue = self.queue.lock();
+        let is_first = queue.next_due().is_none_or(|due| at < due);
+        queue.reminders.push((at, member));
+        drop(queue);
+        if is_first {
+            self.woken.notify_one();
+        }
+    }
+
+    /// The time of the node's clock.
+    pub fn now(&self) -> Monotonic {
+        self.clock.monotonic()
+    }
+
     /// The log dir has failed elsewhere, such as in a write: from now on nothing of it is committed (R21, R25).
     pub fn break_with(&self, error: &DiskError) {
         self.queue.lock().broken.get_or_insert_with(|| error.clone());
@@ -164,51 +220,62 @@ impl Committer {
     pub fn abandon(&self) {
         let mut queue = self.queue.lock();
         let waiting = (std::mem::take(&mut queue.dirty), std::mem::take(&mut queue.later));
+        let reminders = std::mem::take(&mut queue.reminders);
         queue.due = None;
         drop(queue);
-        drop(waiting);
+        drop((waiting, reminders));
     }
 
     /// Commits rounds until [`Committer::close`]; the body of the committer's thread. The first disk error is told to
     /// `lost`, and every member is failed from then on: a second sync would succeed and lie (R25).
     pub fn run(&self, sync: &dyn Fn(&[SyncTicket]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
         while self.wait() {
-            if let Some(mut round) = self.begin() {
-                round.sync(sync);
-                self.finish(round, lost);
-            }
+            self.commit(sync, lost);
         }
     }
 
-    /// Waits for something to commit; false once closed and empty.
+    fn commit(&self, sync: &dyn Fn(&[SyncTicket]) -> Result<(), DiskError>, lost: &dyn Fn(&DiskError)) {
+        if let Some(mut round) = self.begin() {
+            round.sync(sync);
+            self.finish(round, lost);
+        }
+    }
+
+    /// Waits for something to do; false once closed and empty.
     fn wait(&self) -> bool {
         let mut queue = self.queue.lock();
         loop {
-            let now = self.clock.monotonic();
-            if queue.has_work(now) {
+            let (now, due) = (self.now(), queue.next_due());
+            if queue.is_busy {
+                queue.is_put_off = true;
+                self.woken.wait(&mut queue);
+            } else if queue.has_work(now) || due.is_some_and(|due| due <= now || queue.closing) {
                 return true;
-            }
-            if queue.closing {
+            } else if queue.closing {
                 return false;
-            }
-            match queue.due {
-                Some(due) => drop(self.woken.wait_for(&mut queue, due.since(now))),
-                None => self.woken.wait(&mut queue),
+            } else if let Some(due) = due {
+                let _timed_out = self.woken.wait_for(&mut queue, due.since(now));
+            } else {
+                self.woken.wait(&mut queue);
             }
         }
     }
 
-    /// The next round; `None` when there is nothing to commit.
+    /// The next round; `None` when there is nothing to commit, or another round is under way.
     pub fn begin(&self) -> Option<Round> {
-        let (members, broken) = {
-            let mut queue = self.queue.lock();
-            let now = self.clock.monotonic();
-            if !queue.has_work(now) {
-                return None;
-            }
-            (queue.take(now), queue.broken.clone())
-        };
-        Some(Round::collect(self, members, broken))
+        let (mut queue, now) = (self.queue.lock(), self.now());
+        let is_closing = queue.closing;
+        let due: Vec<_> = queue.reminders.extract_if(.., |(at, _)| *at <= now || is_closing).collect();
+        if !due.is_empty() {
+            MutexGuard::unlocked(&mut queue, || due.into_iter().for_each(|(at, member)| member.reminded(at)));
+        }
+        if queue.is_busy || !queue.has_work(now) {
+            return None;
+        }
+        queue.is_busy = true;
+        let (members, broken) = (queue.take(now), queue.broken.clone());
+        drop(queue);
+        Some(Round::collect(self, members, broken, now))
     }
 
     /// Tells the members of a round that was synced, or that it failed.
@@ -218,13 +285,17 @@ impl Committer {
             if let Some(error) = round.error {
                 queue.broken.get_or_insert(error);
             }
+            (queue.is_busy, queue.last_round) = (false, self.now().since(round.began));
+            if std::mem::take(&mut queue.is_put_off) {
+                self.woken.notify_one();
+            }
             let is_broken = queue.broken.is_some();
             (queue.broken.clone(), std::mem::replace(&mut queue.is_told, is_broken))
         };
         // Also an error from elsewhere: what this round's syncs said after it cannot be trusted (R25).
         let Some(error) = broken else {
             let synced = round.dirty.iter().zip(&round.tickets);
-            synced.for_each(|(at, ticket)| round.members[*at].synced(ticket));
+            synced.for_each(|(at, ticket)| Arc::clone(&round.members[*at]).synced(ticket));
             return;
         };
         if !is_told {

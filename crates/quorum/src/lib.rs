@@ -462,7 +462,7 @@ impl Commit for MetadataQuorum {
         inner.log.ticket()
     }
 
-    fn synced(&self, ticket: &SyncTicket) {
+    fn synced(self: Arc<Self>, ticket: &SyncTicket) {
         let mut inner = self.inner.lock();
         if let Err(error) = self.durable(&mut inner, ticket) {
             self.fail(&error);

@@ -306,6 +306,12 @@ impl Replica {
         self.durable_end
     }
 
+    /// Whether a record is committed only once it is on disk.
+    #[must_use]
+    pub fn is_fsync(&self) -> bool {
+        self.fsync
+    }
+
     /// Whether there are records that wait to become durable.
     #[must_use]
     pub fn awaits_sync(&self) -> bool {

@@ -47,6 +47,7 @@ use tokio::sync::oneshot;
 
 pub(crate) use flush::checkpoint;
 
+pub(crate) use build::sync_round;
 pub use environment::{Environment, InTurn, Lanes, LeftOut, Network, TiersOutside, Workers};
 pub(crate) use lifecycle::stage;
 pub use stepped::{SteppedConnection, SteppedNode};

@@ -5,6 +5,7 @@
 //! leader's records, and for the disk.
 
 mod copier;
+mod durable;
 mod in_sync;
 mod throttle;
 
@@ -13,14 +14,17 @@ use crate::partitions::partition::Partition;
 use base::{NodeId, Uuid};
 use config::NodeConfig;
 use copier::{Copier, Line};
+use durable::Commits;
 use in_sync::InSync;
 use metadata::{Changes, MetadataImage};
 use net::{Address, Peers};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::Notify;
 
+pub(crate) use durable::Syncs;
 pub(crate) use throttle::{Side, Throttle};
 
 /// A partition by its topic's id and its index.
@@ -99,15 +103,15 @@ impl Replicas {
     }
 
     /// Copies and asks, until it is dropped. Has to run where local tasks can be spawned.
-    pub(crate) async fn run(broker: Arc<Broker>) {
+    pub(crate) async fn run(broker: Arc<Broker>, syncs: Syncs) {
         broker.replicas.peers.run_on_this_loop();
         tokio::task::spawn_local(in_sync::run(Arc::clone(&broker)));
-        let mut known = BTreeSet::new();
+        let (mut known, commits) = (BTreeSet::new(), Rc::new(Commits::new(syncs)));
         loop {
             let lines = broker.replicas.lines.lock().clone();
             for (leader, line) in lines {
                 if known.insert(leader) {
-                    tokio::task::spawn_local(Copier::new(Arc::clone(&broker), leader, line).run());
+                    tokio::task::spawn_local(Copier::new(Arc::clone(&broker), leader, line, Rc::clone(&commits)).run());
                 }
             }
             broker.replicas.has_new.notified().await;

@@ -1,19 +1,25 @@
 //! Group commit of one log dir: everything that its logs have written becomes durable in one round; and the flush of
 //! whole logs, after which recovery need not look at them.
 
-use crate::disk::{Disk, OpenMode};
+use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::ticket::{FlushTicket, SyncTicket};
 use crate::write_ahead::WriteAhead;
 use std::path::{Path, PathBuf};
 
-/// Up to this many dirty files are synced one by one (docs/rfcs/0002-write-ahead.md has what was measured).
+/// Up to this many dirty files are synced one by one, unless the round is small (docs/rfcs/0002-write-ahead.md has
+/// what was measured).
 const FILES_MAX: usize = 2;
+/// In a busy log dir, a round of up to this many bytes goes to the write-ahead file even for one segment. A segment
+/// grows, so its sync has to write its length too.
+const SMALL_ROUND_BYTES_MAX: u64 = 128 << 10;
 /// Up to this many files, or folders, are synced one by one where there is no write-ahead file to take them.
 const SYNCS_MAX: usize = 8;
 /// A round with more bytes a segment than this is bound by the device, and writing them twice would cost more than a
 /// sync.
 const BYTES_PER_FILE_MAX: u64 = 256 << 10;
+/// Bytes that no request waits for are written back in slices of this size. Smaller ones leave the device idle between them.
+const WRITE_BACK_BYTES: u64 = 256 << 10;
 
 /// How a round was made durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -58,15 +64,11 @@ fn make_durable(
         return sync_filesystem(disk, root);
     }
     let mut how = Committed::Nothing;
-    if writes > FILES_MAX
-        && let Some(write_ahead) = write_ahead
+    if let Some(write_ahead) = write_ahead
         && is_worth_it(write_ahead, tickets)
+        && write_ahead.append(tickets)?
     {
-        let (logged, own): (Vec<_>, Vec<_>) = tickets.iter().partition(|ticket| ticket.key.is_some());
-        if !write_ahead.append(&logged)? {
-            return sync_filesystem(disk, root);
-        }
-        sync_each(disk, root, own.into_iter())?;
+        sync_each(disk, root, tickets.iter().filter(|ticket| ticket.key.is_none()))?;
         how = Committed::WriteAhead;
     } else if writes > SYNCS_MAX {
         return sync_filesystem(disk, root);
@@ -82,13 +84,17 @@ fn make_durable(
 }
 
 fn is_worth_it(write_ahead: &WriteAhead, tickets: &[SyncTicket]) -> bool {
-    let logged = tickets.iter().filter(|ticket| ticket.key.is_some()).flat_map(|ticket| &ticket.writes);
     let (mut files, mut bytes) = (0, 0);
-    for write in logged {
+    for write in tickets.iter().filter(|ticket| ticket.key.is_some()).flat_map(|ticket| &ticket.writes) {
         files += 1;
         bytes += write.to - write.from;
     }
-    files > FILES_MAX && bytes <= write_ahead.round_bytes_max().min(files as u64 * BYTES_PER_FILE_MAX)
+    let is_cheaper = match files {
+        0 => false,
+        1..=FILES_MAX => bytes <= SMALL_ROUND_BYTES_MAX && write_ahead.is_busy(),
+        _ => bytes <= files as u64 * BYTES_PER_FILE_MAX,
+    };
+    is_cheaper && bytes <= write_ahead.round_bytes_max()
 }
 
 fn distinct<'a>(dirs: impl Iterator<Item = &'a PathBuf>) -> Vec<&'a PathBuf> {
@@ -102,9 +108,23 @@ fn sync_each<'a>(disk: &dyn Disk, root: &Path, tickets: impl Iterator<Item = &'a
     for ticket in tickets {
         for write in &ticket.writes {
             if let Some(file) = write.file(disk, root, ticket.key.as_ref())? {
+                if ticket.gives_way {
+                    write_back(file.as_ref(), write.from, write.to)
+                        .map_err(DiskError::on("write a file back in", root))?;
+                }
                 file.sync_data().map_err(DiskError::on("sync a file in", root))?;
             }
         }
+    }
+    Ok(())
+}
+
+/// Sends the bytes to the device a slice at a time, so that the syncs of others wait for one slice at most.
+pub(crate) fn write_back(file: &dyn DiskFile, mut from: u64, end: u64) -> std::io::Result<()> {
+    while from < end {
+        let to = (from + 1).next_multiple_of(WRITE_BACK_BYTES).min(end);
+        file.write_back(from, to - from)?;
+        from = to;
     }
     Ok(())
 }

@@ -97,6 +97,15 @@ pub trait DiskFile: Send + Sync + Debug {
         let _ = (position, len);
         Ok(())
     }
+    /// Hands the written bytes of a range to the device, and returns when it has taken them. They are not durable
+    /// before [`DiskFile::sync_data`].
+    ///
+    /// # Errors
+    /// As of a sync. The system tells each error once, so the sync that follows would not report it (R25).
+    fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
+        let _ = (position, len);
+        Ok(())
+    }
     /// Says that a range will not be read again soon, so that it need not push other pages out of memory. A hint,
     /// without effect where the system knows none.
     fn drop_behind(&self, position: u64, len: usize) {

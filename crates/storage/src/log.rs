@@ -26,7 +26,7 @@ use crate::epochs::LeaderEpochs;
 use crate::error::{AppendError, DiskError, LogError};
 use crate::folder::Folder;
 use crate::producers::{ProducerStates, SNAPSHOT};
-use crate::segment::Segment;
+use crate::segment::{Segment, Write};
 use crate::write_ahead::WriteAhead;
 use base::{LeaderEpoch, Monotonic, Offset, Timestamp, Uuid};
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, TimestampType, ValidBatch};
@@ -282,8 +282,44 @@ impl Log {
         batch: &ValidBatch<'_>,
         epoch: LeaderEpoch,
     ) -> Result<Appended, AppendError> {
+        self.append_as_leader(now, batch, epoch, Write::Through)
+    }
+
+    /// As [`Log::append`], of a batch that is confirmed only after its commit. Its bytes may stay in memory until the
+    /// log is read or asked for a ticket, so that many small batches cost one write.
+    ///
+    /// # Errors
+    /// As [`Log::append`]. An error of the write itself is that of the later call.
+    pub fn append_buffered(
+        &mut self,
+        now: Timestamp,
+        batch: &ValidBatch<'_>,
+        epoch: LeaderEpoch,
+    ) -> Result<Appended, AppendError> {
+        self.append_as_leader(now, batch, epoch, Write::Buffered)
+    }
+
+    /// Writes what [`Log::append_buffered`] has left in memory.
+    ///
+    /// # Errors
+    /// Disk errors, after which the log is offline.
+    pub fn write_out(&mut self) -> Result<(), DiskError> {
+        let segment = self.segments.last_mut().expect("a log has a segment");
+        segment.write_out(self.disk.as_ref(), &self.folder).inspect_err(|error| self.fail(error.clone()))
+    }
+
+    fn append_as_leader(
+        &mut self,
+        now: Timestamp,
+        batch: &ValidBatch<'_>,
+        epoch: LeaderEpoch,
+        write: Write,
+    ) -> Result<Appended, AppendError> {
         self.check_online()?;
         if let Some(repeated) = self.check_producer(batch.header())? {
+            if write == Write::Through {
+                self.write_out().map_err(AppendError::Offline)?;
+            }
             self.producers.on_repeated(batch.header().producer_id, now);
             return Ok(Appended {
                 first_offset: repeated.first_offset,
@@ -296,7 +332,7 @@ impl Log {
         let first_offset = self.log_end;
         let stamped = batch.stamp(first_offset, epoch);
         let header = BatchHeader { base_offset: first_offset, leader_epoch: epoch, ..*batch.header() };
-        self.write(now, &[&stamped, batch.payload()], &header)?;
+        self.write(now, &[&stamped, batch.payload()], &header, write)?;
         Ok(Appended {
             first_offset,
             last_offset: header.last_offset(),
@@ -329,6 +365,18 @@ impl Log {
         may_follow: impl Fn(Offset, Offset) -> bool,
     ) -> Result<(), AppendError> {
         self.check_online()?;
+        let appended = self.buffer_copied(now, bytes, may_follow);
+        self.check_online()?;
+        self.write_out().map_err(AppendError::Offline)?;
+        appended
+    }
+
+    fn buffer_copied(
+        &mut self,
+        now: Timestamp,
+        bytes: &[u8],
+        may_follow: impl Fn(Offset, Offset) -> bool,
+    ) -> Result<(), AppendError> {
         for batch in record::Batches::new(bytes) {
             let batch = batch?;
             batch.verify_crc()?;
@@ -339,7 +387,7 @@ impl Log {
             if let Some(current) = self.epochs.latest().filter(|current| *current > header.leader_epoch) {
                 return Err(AppendError::StaleEpoch { current, got: header.leader_epoch });
             }
-            self.write(now, &[batch.bytes()], &header)?;
+            self.write(now, &[batch.bytes()], &header, Write::Buffered)?;
         }
         Ok(())
     }
@@ -351,15 +399,27 @@ impl Log {
         }
     }
 
-    fn write(&mut self, now: Timestamp, bytes: &[&[u8]], header: &BatchHeader) -> Result<(), AppendError> {
-        let written = self.write_or_fail(now, bytes, header);
+    fn write(
+        &mut self,
+        now: Timestamp,
+        bytes: &[&[u8]],
+        header: &BatchHeader,
+        write: Write,
+    ) -> Result<(), AppendError> {
+        let written = self.write_or_fail(now, bytes, header, write);
         written.map_err(|error| {
             self.fail(error.clone());
             AppendError::Offline(error)
         })
     }
 
-    fn write_or_fail(&mut self, now: Timestamp, bytes: &[&[u8]], header: &BatchHeader) -> Result<(), DiskError> {
+    fn write_or_fail(
+        &mut self,
+        now: Timestamp,
+        bytes: &[&[u8]],
+        header: &BatchHeader,
+        write: Write,
+    ) -> Result<(), DiskError> {
         if self.must_roll(now, header)? {
             self.roll_at(self.log_end)?;
         }
@@ -369,7 +429,7 @@ impl Log {
         self.touched = true;
         let segment = self.segments.last_mut().expect("a log has a segment");
         segment.begun_by(now);
-        segment.append(self.disk.as_ref(), &self.folder, bytes, header, self.config.index_interval_bytes)?;
+        segment.append(self.disk.as_ref(), &self.folder, (bytes, write), header, self.config.index_interval_bytes)?;
         self.log_end = header.next_offset();
         self.note_producer(header, bytes, now)
     }

@@ -21,6 +21,20 @@ const LARGE: u64 = 4 * SCAN as u64;
 /// Bytes at the end of the log that count as recent.
 const RECENT_BYTES: u64 = 4 << 20;
 
+/// Batches up to this size may wait in a segment's buffer. To copy a larger one costs more than its own write.
+const BUFFERED_BATCH_BYTES_MAX: usize = 16 << 10;
+/// The most that the buffer holds.
+const BUFFER_BYTES_MAX: usize = 64 << 10;
+
+/// When the bytes of an append reach the file.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Write {
+    /// Before it returns.
+    Through,
+    /// At the latest when the file is read or synced next, in one write with those that follow.
+    Buffered,
+}
+
 /// A batch's place in a segment.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Located {
@@ -31,8 +45,11 @@ pub(crate) struct Located {
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) base: Offset,
-    /// Bytes of whole batches in the `.log` file.
+    /// Bytes of whole batches in the `.log` file, and in `unwritten`.
     pub(crate) size: u64,
+    /// The last batches, which the file lacks yet. Every use of the file writes them first.
+    #[expect(clippy::box_collection, reason = "few segments have any, and the rest keeps room for a pointer only")]
+    unwritten: Option<Box<Vec<u8>>>,
     pub(crate) offsets: Index<OffsetEntry>,
     pub(crate) times: Index<TimeEntry>,
     bytes_since_index: u64,
@@ -43,8 +60,8 @@ pub(crate) struct Segment {
     /// Where that is none: when the first batch was appended that this process knows of; `NONE` before.
     begun: Timestamp,
     file: Option<Arc<OpenFile>>,
-    /// Where the first batch begins that was appended since the segment was opened.
-    appended_from: Option<u64>,
+    /// Where the first batch begins that was appended since the segment was opened; `u64::MAX` when none was.
+    appended_from: u64,
     /// Where the bytes begin that no ticket was made for yet.
     dirty_from: Option<u64>,
     /// Whether bytes were written since the last flush.
@@ -74,6 +91,7 @@ impl Segment {
         Segment {
             base,
             size,
+            unwritten: None,
             offsets: Index::empty(),
             times: Index::empty(),
             bytes_since_index: 0,
@@ -81,7 +99,7 @@ impl Segment {
             first_timestamp: None,
             begun: Timestamp::NONE,
             file: None,
-            appended_from: None,
+            appended_from: u64::MAX,
             dirty_from: None,
             is_unflushed: false,
             has_aborted: false,
@@ -90,6 +108,28 @@ impl Segment {
 
     /// The file, for work that is done before the log is asked for anything else.
     pub(crate) fn file(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<Arc<dyn DiskFile>, DiskError> {
+        self.write_out(disk, folder)?;
+        self.descriptor(disk, folder)
+    }
+
+    /// Writes the buffered batches to the file. After an error they stay, so that no commit passes them by.
+    pub(crate) fn write_out(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<(), DiskError> {
+        if self.unwritten.is_none() {
+            return Ok(());
+        }
+        let file = self.descriptor(disk, folder)?;
+        let bytes = self.unwritten();
+        let written = file.write_all_at(&[bytes], self.size - bytes.len() as u64);
+        written.map_err(DiskError::at("append to", || folder.file(self.base, "log")))?;
+        self.unwritten = None;
+        Ok(())
+    }
+
+    fn unwritten(&self) -> &[u8] {
+        self.unwritten.as_deref().map_or(&[], Vec::as_slice)
+    }
+
+    fn descriptor(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<Arc<dyn DiskFile>, DiskError> {
         match self.file.as_ref().and_then(|file| file.get()) {
             Some(file) => Ok(file),
             None => Ok(self.open(disk, folder)?.get().expect("only this log has the file yet")),
@@ -98,6 +138,7 @@ impl Segment {
 
     /// The file, for somebody who goes on reading while the log does other things.
     pub(crate) fn reader(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<SegmentReader, DiskError> {
+        self.write_out(disk, folder)?;
         match self.file.as_ref().and_then(OpenFile::read) {
             Some(reader) => Ok(reader),
             None => self.open(disk, folder),
@@ -123,8 +164,9 @@ impl Segment {
         }
     }
 
-    /// Gives up the file of a segment that is deleted.
+    /// Gives up the file of a segment that is deleted, and the batches that were still to be written to it.
     pub(crate) fn take_file(&mut self) -> Option<Arc<OpenFile>> {
+        self.unwritten = None;
         self.file.take()
     }
 
@@ -136,6 +178,7 @@ impl Segment {
         folder: &Folder,
         keeps: bool,
     ) -> Result<Option<UnsyncedWrite>, DiskError> {
+        self.write_out(disk, folder)?;
         let Some(from) = self.dirty_from.take().filter(|from| *from < self.size) else { return Ok(None) };
         let file = match &self.file {
             Some(open) if !keeps => Arc::clone(open),
@@ -149,17 +192,29 @@ impl Segment {
         &mut self,
         disk: &dyn Disk,
         folder: &Folder,
-        bytes: &[&[u8]],
+        (bytes, write): (&[&[u8]], Write),
         header: &BatchHeader,
         index_interval: u64,
     ) -> Result<(), DiskError> {
-        let file = self.file(disk, folder)?;
         self.know_max_timestamp(disk, folder)?;
+        // The first batch after a commit is written at once. It is often the only one, and then the committer would
+        // make the writes of all partitions, one after the other.
+        let is_buffered =
+            write == Write::Buffered && self.dirty_from.is_some() && header.size <= BUFFERED_BATCH_BYTES_MAX;
+        if !is_buffered || self.unwritten().len() + header.size > BUFFER_BYTES_MAX {
+            self.write_out(disk, folder)?;
+        }
         // Dirty first: a write that fails midway has written something.
         self.dirty_from.get_or_insert(self.size);
         self.is_unflushed = true;
-        self.appended_from.get_or_insert(self.size);
-        file.write_all_at(bytes, self.size).map_err(DiskError::at("append to", || folder.file(self.base, "log")))?;
+        self.appended_from = self.appended_from.min(self.size);
+        if is_buffered {
+            let unwritten = self.unwritten.get_or_insert_default();
+            bytes.iter().for_each(|piece| unwritten.extend_from_slice(piece));
+        } else {
+            let written = self.descriptor(disk, folder)?.write_all_at(bytes, self.size);
+            written.map_err(DiskError::at("append to", || folder.file(self.base, "log")))?;
+        }
         self.note(disk, folder, header, self.size, index_interval)?;
         self.size += header.size as u64;
         Ok(())
@@ -175,7 +230,7 @@ impl Segment {
 
     /// From where on the bytes are so new that they are still in memory; the active segment's last MiBs at most.
     pub(crate) fn recent_from(&self, is_active: bool) -> u64 {
-        let appended = self.appended_from.filter(|_| is_active).unwrap_or(u64::MAX);
+        let appended = if is_active { self.appended_from } else { u64::MAX };
         appended.max(self.size.saturating_sub(RECENT_BYTES))
     }
 
@@ -214,8 +269,9 @@ impl Segment {
         self.times.append(disk, || folder.file(self.base, "timeindex"), entry)
     }
 
-    /// Writes both indexes; `last` adds the closing time entry that a rolled or closed segment has.
+    /// Writes buffered batches and both indexes; `last` adds the closing time entry that a rolled or closed segment has.
     pub(crate) fn flush_indexes(&mut self, disk: &dyn Disk, folder: &Folder, last: bool) -> Result<(), DiskError> {
+        self.write_out(disk, folder)?;
         if last {
             self.note_time(disk, folder)?;
         }
@@ -467,7 +523,7 @@ impl Segment {
         self.dirty_from = self.dirty_from.filter(|from| *from < size);
         self.is_unflushed = true;
         self.size = size;
-        self.appended_from = self.appended_from.filter(|from| *from < size);
+        self.appended_from = if self.appended_from < size { self.appended_from } else { u64::MAX };
         let beyond = |entry: OffsetEntry| u64::try_from(entry.position).unwrap_or(0) >= size;
         self.offsets.truncate(disk, &folder.file(self.base, "index"), beyond)?;
         let last = self.offsets.last().map_or(-1, |entry| entry.relative_offset);

@@ -68,12 +68,15 @@ pub struct SyncTicket {
     pub cuts: u64,
     /// Under which key the bytes may stand in the write-ahead file; `None` for a log that is always synced itself.
     pub key: Option<WriteAheadKey>,
+    /// No request waits for these bytes, and there may be many: the syncs of other logs on the device go first.
+    pub gives_way: bool,
 }
 
 impl SyncTicket {
-    /// Tells the system that the ticket's bytes, which are on disk by now, will not be read soon.
+    /// Tells the system that the ticket's bytes, which are on disk by now, will not be read soon. Only a ticket that
+    /// gives way does: gigabytes of old records would push the new ones of other partitions out of memory.
     pub fn drop_behind(&self) {
-        for write in &self.writes {
+        for write in self.writes.iter().filter(|_| self.gives_way) {
             // The system drops whole folios only, so the one at the end of the round before is still there.
             let from = write.from - write.from % FOLIO_BYTES_MAX;
             if let Some(file) = write.file.get() {

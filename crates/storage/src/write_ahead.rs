@@ -1,6 +1,6 @@
-//! The write-ahead file of a log dir, `thalweg.wal`: when a round has many dirty segments, their new bytes are written
-//! here too and one sync makes all of them durable. The segments are synced later, all at once, after which the space
-//! is used again.
+//! The write-ahead file of a log dir, `thalweg.wal`: when a round has many dirty segments, or is one of many small
+//! ones, the new bytes are written here too and one sync makes all of them durable. The segments are synced later, all
+//! at once, after which the space is used again.
 //!
 //! ```text
 //! control   the first generation whose blocks are live; the same in two slots of 4 KiB, written one after the other
@@ -26,14 +26,16 @@ mod live;
 mod place;
 mod replay;
 
+use crate::commit::write_back;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::ticket::{SyncTicket, WriteAheadKey};
-use base::{Offset, SeededRng};
+use base::{Monotonic, Offset, SeededRng};
 use block::{Control, SLOTS_AT, put_bytes, put_cut, put_follows, seal};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::time::Duration;
 
 pub use replay::{PASSED_BY_FILE, Replayed, replay};
 
@@ -48,12 +50,18 @@ const ALIGN: u64 = 4_096;
 const AREAS_AT: u64 = 2 * ALIGN;
 /// The file grows in steps, zeros ahead of the blocks: a write that does not change its length needs no journal commit.
 const GROW_BYTES: u64 = 1 << 20;
+/// Padding is written from here, so that a round's buffer is only as large as its block.
+static ZEROS: [u8; 32 << 10] = [0; 32 << 10];
 /// Bytes of an area that stay free for notes of cuts.
 const RESERVE_BYTES: u64 = 16 * ALIGN;
 /// A round's buffer that is larger is given back.
 const BUFFER_KEPT_BYTES: usize = 4 << 20;
 /// Up to so many segments are synced one by one.
 const FILES_MAX: usize = 8;
+/// A log dir is busy after so many rounds that each began within [`BUSY_GAP`] of the one before.
+const BUSY_ROUNDS: u32 = 16;
+/// Shorter than the time between the commits of records that no request waits for.
+const BUSY_GAP: Duration = Duration::from_millis(8);
 
 /// The write-ahead file in use. Rounds come from the log dir's committer; retiring may run beside them.
 #[derive(Debug)]
@@ -78,6 +86,8 @@ struct Inner {
     /// The area whose segments are being synced.
     retired: Option<Area>,
     buffer: Vec<u8>,
+    /// When the last round began, and how many have followed each other closely.
+    pace: (Monotonic, u32),
     /// The error after which nothing is taken or synced any more.
     failed: Option<DiskError>,
 }
@@ -140,6 +150,7 @@ impl WriteAhead {
             active: Area::new(0, live_from),
             retired: None,
             buffer: Vec::new(),
+            pace: (Monotonic::default(), 0),
             failed: None,
         };
         Self {
@@ -213,24 +224,38 @@ impl WriteAhead {
         done
     }
 
+    /// A round begins in the log dir, with this file or without.
+    pub fn on_round(&self, now: Monotonic) {
+        let mut inner = self.lock();
+        let (last, in_a_row) = inner.pace;
+        inner.pace = (now, if now.since(last) <= BUSY_GAP { in_a_row.saturating_add(1) } else { 1 });
+    }
+
+    /// Whether rounds follow each other closely. A quiet log dir gains little from this file, and without it the
+    /// segments alone hold all that is durable.
+    pub(crate) fn is_busy(&self) -> bool {
+        self.lock().pace.1 >= BUSY_ROUNDS
+    }
+
     /// Bytes of a round that fit for sure once an area is empty.
     #[must_use]
     pub fn round_bytes_max(&self) -> u64 {
         self.area_bytes / 4
     }
 
-    /// Makes the written bytes of `tickets` durable with one sync. False when there is no room: the caller must sync
-    /// the segments.
+    /// Makes the written bytes of those `tickets` that have a key durable with one sync. False when there is no room:
+    /// the caller must sync the segments.
     ///
     /// # Errors
     /// Disk errors; they must not be retried (R25).
-    pub fn append(&self, tickets: &[&SyncTicket]) -> Result<bool, DiskError> {
+    pub fn append(&self, tickets: &[SyncTicket]) -> Result<bool, DiskError> {
         self.unless_failed(|this, inner| this.append_to(inner, tickets))
     }
 
-    fn append_to(&self, inner: &mut Inner, tickets: &[&SyncTicket]) -> Result<bool, DiskError> {
+    fn append_to(&self, inner: &mut Inner, tickets: &[SyncTicket]) -> Result<bool, DiskError> {
         let mut buffer = inner.active.begin_block(std::mem::take(&mut inner.buffer));
-        let size: u64 = tickets.iter().flat_map(|ticket| &ticket.writes).map(|write| write.to - write.from).sum();
+        let writes = tickets.iter().filter(|ticket| ticket.key.is_some()).flat_map(|ticket| &ticket.writes);
+        let size: u64 = writes.map(|write| write.to - write.from).sum();
         if inner.active.end + size + RESERVE_BYTES > self.area_bytes {
             inner.buffer = buffer;
             return Ok(false);
@@ -265,8 +290,7 @@ impl WriteAhead {
         (len as u64).next_multiple_of(ALIGN)
     }
 
-    fn write_block(&self, inner: &mut Inner, buffer: &mut Vec<u8>) -> Result<(), DiskError> {
-        let path = self.path();
+    fn write_block(&self, inner: &mut Inner, buffer: &mut [u8]) -> Result<(), DiskError> {
         let file = self.file(inner)?;
         seal(buffer, inner.active.generation, inner.active.blocks);
         let len = self.block_bytes(buffer.len());
@@ -277,10 +301,15 @@ impl WriteAhead {
             padded = (position + len).next_multiple_of(GROW_BYTES).min(area_end) - position;
             inner.grown_to = position + padded;
         }
-        let data = buffer.len();
-        buffer.resize(usize::try_from(padded).unwrap_or(data), 0);
-        file.write_all_at(&[buffer], position).map_err(DiskError::on("write", &path))?;
-        file.sync_data().map_err(DiskError::on("sync", &path))?;
+        let zeros = usize::try_from(padded).unwrap_or(0).saturating_sub(buffer.len());
+        let written = if zeros <= ZEROS.len() {
+            file.write_all_at(&[buffer, &ZEROS[..zeros]], position)
+        } else {
+            let padding = (0..zeros).step_by(ZEROS.len()).map(|done| &ZEROS[..ZEROS.len().min(zeros - done)]);
+            file.write_all_at(&std::iter::once(&*buffer).chain(padding).collect::<Vec<_>>(), position)
+        };
+        written.map_err(DiskError::at("write", || self.path()))?;
+        file.sync_data().map_err(DiskError::at("sync", || self.path()))?;
         inner.active.end += len;
         inner.active.blocks += 1;
         Ok(())
@@ -358,6 +387,7 @@ impl WriteAhead {
             if inner.active.blocks == 0 {
                 return Ok(None);
             }
+            inner.buffer = Vec::new();
             let next = inner.active.next();
             let full = std::mem::replace(&mut inner.active, next);
             let found = (full.generation, full.segments.clone());
@@ -393,13 +423,20 @@ impl WriteAhead {
         for (folder, base) in segments {
             let path = crate::file_names::path(&self.root.join(&**folder), *base, "log");
             match self.disk.open(&path, OpenMode::Read) {
-                Ok(file) => file.sync_data().map_err(DiskError::on("sync", &path))?,
+                Ok(file) => self.sync_segment(file.as_ref()).map_err(DiskError::on("sync", &path))?,
                 // Deleted meanwhile: nobody misses its bytes.
                 Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
                 Err(error) => return Err(DiskError::on("open", &path)(error)),
             }
         }
         Ok(())
+    }
+
+    /// Rounds go on meanwhile, so the bytes that an area may have held go to the device in slices.
+    fn sync_segment(&self, file: &dyn DiskFile) -> std::io::Result<()> {
+        let len = file.len()?;
+        write_back(file, len.saturating_sub(self.area_bytes), len)?;
+        file.sync_data()
     }
 
     fn write_control(&self, inner: &mut Inner, live_from: u64) -> Result<(), DiskError> {

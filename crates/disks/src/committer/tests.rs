@@ -1,5 +1,5 @@
 use super::{Commit, Committer, LAG_MS_MAX};
-use base::{Clock, Offset};
+use base::{Clock, Monotonic, Offset};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use storage::{DiskError, SyncTicket};
@@ -13,13 +13,16 @@ struct Member {
 impl Commit for Member {
     fn ticket(&self, _: &Committer) -> Result<Option<SyncTicket>, DiskError> {
         self.seen.lock().push("ticket");
-        Ok(Some(SyncTicket { writes: vec![], dirs: vec![], up_to: Offset(1), cuts: 0, key: None }))
+        Ok(Some(SyncTicket { writes: vec![], dirs: vec![], up_to: Offset(1), cuts: 0, key: None, gives_way: false }))
     }
-    fn synced(&self, _: &SyncTicket) {
+    fn synced(self: Arc<Self>, _: &SyncTicket) {
         self.seen.lock().push("synced");
     }
     fn failed(&self, _: &Committer, _: &DiskError) {
         self.seen.lock().push("failed");
+    }
+    fn reminded(self: Arc<Self>, _: Monotonic) {
+        self.seen.lock().push("reminded");
     }
 }
 
@@ -123,4 +126,42 @@ fn what_nobody_waits_for_is_committed_before_the_end_and_fails_with_the_rest() {
     committer.break_with(&broken());
     committer.run(&|_| panic!("a broken log dir was synced"), &|_| {});
     assert_eq!(*member.seen.lock(), ["ticket", "synced", "failed"]);
+}
+
+#[test]
+fn a_member_is_reminded_once_at_its_time_or_before_the_end() {
+    let clock = Arc::new(ManualClock::default());
+    let (committer, member) = (Committer::new(Arc::clone(&clock) as Arc<dyn Clock>), Arc::new(Member::default()));
+    for millis in [2, 5] {
+        committer.remind(clock.monotonic().plus_millis(millis), Arc::clone(&member) as Arc<dyn Commit>);
+    }
+    for reminders in [0, 1, 1] {
+        clock.advance(1);
+        assert!(committer.begin().is_none());
+        assert_eq!(member.seen.lock().len(), reminders);
+    }
+    committer.close();
+    committer.run(&|_| panic!("nothing is to be synced"), &|_| panic!("nothing failed"));
+    assert_eq!(*member.seen.lock(), ["reminded", "reminded"]);
+}
+
+#[test]
+fn r25_a_caller_commits_itself_only_while_no_round_is_under_way_and_the_disk_is_quick() {
+    let clock = Arc::new(ManualClock::default());
+    let committer = Committer::new(Arc::clone(&clock) as Arc<dyn Clock>);
+    let is_committed_here = || {
+        let member = Arc::new(Member::default());
+        committer.commit_here(vec![Arc::clone(&member) as Arc<dyn Commit>], &|_| Ok(()), &|_| panic!("nothing failed"));
+        *member.seen.lock() == ["ticket", "synced"]
+    };
+    assert!(is_committed_here());
+    committer.enqueue(Arc::new(Member::default()));
+    let round = committer.begin().expect("somebody is queued");
+    assert!(!is_committed_here() && committer.begin().is_none(), "the round under way may yet fail");
+    clock.advance(3);
+    committer.finish(round, &|_| panic!("nothing failed"));
+    assert!(!is_committed_here(), "the last round was slow");
+    let round = committer.begin().expect("both are left to the committer");
+    committer.finish(round, &|_| panic!("nothing failed"));
+    assert!(is_committed_here());
 }

@@ -3,6 +3,7 @@
 use crate::partitions::partition::{Isolation, Partition, ReadRequest};
 use base::{LeaderEpoch, Offset, Refusal};
 use lag::{Answer, Question, Readable, Walk};
+use std::sync::Arc;
 
 /// How much of a log is looked at for one group.
 #[derive(Clone, Copy, Debug)]
@@ -28,7 +29,7 @@ const WITH_ABORTED_MAX: i64 = 100_000;
 ///
 /// # Errors
 /// When another node leads.
-pub(crate) fn answer(partition: &Partition, question: &Question) -> Result<Answer, Refusal> {
+pub(crate) fn answer(partition: &Arc<Partition>, question: &Question) -> Result<Answer, Refusal> {
     let log = partition.readable_range()?;
     let effort = if question.is_exact { EXACT } else { QUICK };
     let readable = question.offsets.iter().map(|offset| {
@@ -40,7 +41,7 @@ pub(crate) fn answer(partition: &Partition, question: &Question) -> Result<Answe
 
 /// Walks over the batches between two offsets as far as the effort allows. Where the log cannot be read, its offsets
 /// count.
-fn look(partition: &Partition, from: i64, end: i64, effort: Effort) -> Readable {
+fn look(partition: &Arc<Partition>, from: i64, end: i64, effort: Effort) -> Readable {
     let mut walk = Walk::new(from, end);
     // Where each offset has a record, only the first one's time is wanted.
     let is_plain = end - from > NEAR && !partition.may_have_gaps();

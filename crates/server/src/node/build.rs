@@ -45,13 +45,14 @@ use subscriber::{Limits, subscriber};
 use telemetry::Metrics;
 
 /// Makes one round of a log dir's committer durable.
-pub(super) fn sync_round(
+pub(crate) fn sync_round(
     handle: &LogDirHandle,
     metrics: &Metrics,
     clock: &dyn Clock,
     tickets: &[SyncTicket],
 ) -> Result<(), DiskError> {
     let started = clock.monotonic();
+    handle.write_ahead.on_round(started);
     let synced =
         storage::commit(handle.dir.disk().as_ref(), handle.dir.path(), Some(handle.write_ahead.as_ref()), tickets);
     metrics.commits.add(1);

@@ -15,7 +15,7 @@ use crate::node::environment::Environment;
 use crate::node::flush;
 use crate::node::lifecycle::Lifecycle;
 use crate::partitions::partition::PartitionView;
-use crate::replicas::Replicas;
+use crate::replicas::{Replicas, Syncs};
 use crate::request::session::Session;
 use crate::tiers::{self, OwnCluster};
 use base::{Monotonic, Uuid};
@@ -90,7 +90,7 @@ impl SteppedNode {
             broker.ready.store(true, Ordering::Release);
         }
         if is_cluster || !broker.controllers.is_empty() {
-            tasks.set.borrow().spawn_local(Replicas::run(Arc::clone(&broker)));
+            tasks.set.borrow().spawn_local(Replicas::run(Arc::clone(&broker), Syncs::ByCommitters));
         }
         if let Some((tiers, outside)) = broker.tiers.clone().zip(environment.tiers.as_ref()) {
             tiers.serve_reads();

@@ -6,7 +6,7 @@ use super::lifecycle::{Lifecycle, Registration, stage};
 use super::{Node, StartError, cleaner, flush, priority};
 use crate::api::service::NodeService;
 use crate::broker::Broker;
-use crate::replicas::Replicas;
+use crate::replicas::{Replicas, Syncs};
 use crate::{coordinators, lag, tiers};
 use net::{ConnectionLoop, Shutdown, ShutdownTrigger};
 use std::rc::Rc;
@@ -90,7 +90,7 @@ impl Node {
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
                 tokio::select! {
-                    () = Replicas::run(broker) => {}
+                    () = Replicas::run(broker, Syncs::MayBlock) => {}
                     _ = ended => {}
                 }
             });

@@ -6,6 +6,7 @@
 mod append;
 mod clean;
 mod copy;
+mod gather;
 mod moved;
 mod read;
 mod retain;
@@ -19,7 +20,7 @@ use disks::{Commit, Committer, LogDirHandle, Room};
 use metadata::MetadataImage;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::messages::describe_producers_response::ProducerState;
-use replication::{Decision, Follower, IsrWish, Replica};
+use replication::{Decision, Follower, Gathering, IsrWish, Replica};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
 use storage::{DiskError, FlushTicket, GivenUp, Log, LogConfig, SyncTicket};
@@ -126,6 +127,8 @@ struct State {
     deleted: bool,
     /// Requests that wait for records to be committed.
     commits: Vec<(Awaited, Arc<Signal>)>,
+    /// Made once several requests have waited at a time.
+    gathering: Option<Box<Gathering>>,
     /// Those that wait for anything new of a kind.
     readers: Vec<(Arc<Signal>, Event)>,
     /// The coordinator's shard that writes here, if any.
@@ -142,9 +145,10 @@ impl State {
         Ok(())
     }
 
-    /// How the partition is to be put into the committer's queue for `how` to hold; `No` when it does.
+    /// How the partition is to be put into the committer's queue for `how` to hold; `No` when it does, or will
+    /// once it has gathered a round.
     fn queue(&mut self, how: Queued) -> Queued {
-        if !self.replica.awaits_sync() || self.queued >= how {
+        if !self.replica.awaits_sync() || self.queued >= how || self.is_gathering() {
             return Queued::No;
         }
         self.queued = how;
@@ -264,6 +268,7 @@ impl Partition {
             queued: Queued::No,
             deleted: false,
             commits: Vec::new(),
+            gathering: None,
             readers: Vec::new(),
             observer: None,
         };
@@ -398,6 +403,14 @@ impl Partition {
     /// Takes over new settings.
     pub(crate) fn reconfigure(self: &Arc<Self>, config: Arc<TopicConfig>, log: Arc<LogConfig>) {
         let mut state = self.lock();
+        // Under `pagecache` a record counts once it is written, so buffered ones have to be.
+        if config.durability != Durability::Fsync
+            && let Err(error) = state.log.write_out()
+        {
+            drop(state);
+            self.home.load().committer.break_with(&error);
+            return self.fail(&error);
+        }
         let moved = state.replica.reconfigure(config.durability == Durability::Fsync, config.min_insync_replicas);
         self.config.store(config);
         state.log.reconfigure(log);
@@ -540,29 +553,35 @@ impl Commit for Partition {
             return Ok(None);
         }
         state.queued = Queued::No;
-        if state.deleted { Ok(None) } else { state.log.ticket() }
+        if state.deleted {
+            return Ok(None);
+        }
+        let gives_way = state.replica.is_catching_up();
+        Ok(state.log.ticket()?.map(|ticket| SyncTicket { gives_way, ..ticket }))
     }
 
-    fn synced(&self, ticket: &SyncTicket) {
+    fn synced(self: Arc<Self>, ticket: &SyncTicket) {
         let mut state = self.lock();
         let Some(up_to) = state.log.durable_end(ticket) else { return };
         let before = state.replica.high_watermark();
         state.replica.on_durable(up_to);
+        let waited = state.commits.len();
         let mut moved = state.moved(before);
+        self.gather_next(&mut state, waited);
         moved.woken.extend(state.waiting_for(Event::Durable));
-        let is_catching_up = state.replica.is_catching_up();
         drop(state);
         moved.tell();
-        // Gigabytes of old records would push the new ones of other partitions out of memory.
-        if is_catching_up {
-            ticket.drop_behind();
-        }
+        ticket.drop_behind();
     }
 
     fn failed(&self, of: &Committer, error: &DiskError) {
         if self.is_committed_by(of) {
             self.fail(error);
         }
+    }
+
+    fn reminded(self: Arc<Self>, at: Monotonic) {
+        self.end_gathering(at);
     }
 }
 

@@ -9,9 +9,10 @@
 
 mod truncate;
 
+use super::durable::Commits;
 use super::{Key, Side, address_of};
 use crate::broker::Broker;
-use crate::partitions::partition::{Copied, Partition, Signal, Together};
+use crate::partitions::partition::{Copied, Partition};
 use base::{ErrorCode, LeaderEpoch, NodeId, Offset, Refusal};
 use net::{Address, Outbound, PeerError, Peers};
 use parking_lot::Mutex;
@@ -20,6 +21,7 @@ use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::wire::Records;
 use record::BatchHeader;
 use std::collections::{BTreeMap, BTreeSet};
+use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::Notify;
@@ -36,8 +38,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 const FIRST_PAUSE: Duration = Duration::from_millis(4);
 /// A throttle may be lifted meanwhile, so the copier looks again after this time.
 const THROTTLED_MAX: Duration = Duration::from_secs(1);
-/// How long a commit may take before the copier looks again whether the disk has failed.
-const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
 
 /// The partitions to be copied from a leader, as they change.
 #[derive(Default)]
@@ -106,6 +106,7 @@ pub(super) struct Copier {
     broker: Arc<Broker>,
     leader: NodeId,
     line: Arc<Line>,
+    commits: Rc<Commits>,
     followed: BTreeMap<Key, Followed>,
     /// Those whose place in the log may not be what the session has.
     changed: BTreeSet<Key>,
@@ -115,9 +116,9 @@ pub(super) struct Copier {
 }
 
 impl Copier {
-    pub(super) fn new(broker: Arc<Broker>, leader: NodeId, line: Arc<Line>) -> Self {
+    pub(super) fn new(broker: Arc<Broker>, leader: NodeId, line: Arc<Line>, commits: Rc<Commits>) -> Self {
         let (followed, changed, forgotten) = Default::default();
-        Self { broker, leader, line, followed, changed, forgotten, session: (0, 0) }
+        Self { broker, leader, line, commits, followed, changed, forgotten, session: (0, 0) }
     }
 
     pub(super) async fn run(mut self) {
@@ -160,7 +161,7 @@ impl Copier {
             |partition: &&Arc<Partition>| partition.copied().is_some_and(|copied| copied.next < copied.log_end);
         let behind: Vec<Arc<Partition>> = partitions.filter(is_behind).cloned().collect();
         if !behind.is_empty() {
-            wait_durable(&behind).await;
+            self.commits.wait(&self.broker, self.leader, &behind).await;
         }
     }
 
@@ -423,30 +424,5 @@ fn tell(partition: &Partition, refusal: &Refusal) {
     // An answer that came after a change of leaders, or after the topic's deletion, is no fault.
     if !matches!(refusal.code, ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition) {
         tracing::error!(partition = %partition.tp, %refusal, "the partition cannot be copied");
-    }
-}
-
-/// Waits until the partitions have nothing left to sync, all in one round of their log dirs.
-async fn wait_durable(partitions: &[Arc<Partition>]) {
-    let signal = Arc::new(Signal::default());
-    loop {
-        let mut together = Together::default();
-        signal.expect(partitions.len());
-        let mut waits = 0;
-        for partition in partitions {
-            match partition.wait_durable(&signal, &mut together) {
-                true => waits += 1,
-                false => signal.tell(),
-            }
-        }
-        drop(together);
-        if waits == 0 {
-            return;
-        }
-        let told = tokio::time::timeout(COMMIT_PATIENCE, signal.told()).await;
-        partitions.iter().for_each(|partition| partition.forget(&signal));
-        if told.is_err() {
-            tracing::warn!("a commit of copied records takes more than 5 s");
-        }
     }
 }

@@ -2,6 +2,7 @@
 
 mod cachestat;
 mod removal;
+mod write_back;
 
 use super::{Disk, DiskFile, DiskLock, Entry, OpenMode, Space, slices};
 use base::Timestamp;
@@ -155,6 +156,10 @@ impl DiskFile for RealFile {
         let next = NonZeroU64::new(len as u64);
         let _advice = next.map(|next| rustix::fs::fadvise(&self.0, end, Some(next), Advice::WillNeed));
         Ok(())
+    }
+
+    fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
+        write_back::write_back(&self.0, position, len)
     }
 
     fn drop_behind(&self, position: u64, len: usize) {

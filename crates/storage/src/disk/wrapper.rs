@@ -159,6 +159,10 @@ pub trait DiskFileWrapper: Send + Sync + Debug {
         self.target().read_ahead(position, len)
     }
     /// By default the target's.
+    fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
+        self.target().write_back(position, len)
+    }
+    /// By default the target's.
     fn drop_behind(&self, position: u64, len: usize) {
         self.target().drop_behind(position, len);
     }
@@ -193,6 +197,9 @@ impl<T: DiskFileWrapper> DiskFile for T {
     }
     fn read_ahead(&self, position: u64, len: usize) -> io::Result<()> {
         DiskFileWrapper::read_ahead(self, position, len)
+    }
+    fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
+        DiskFileWrapper::write_back(self, position, len)
     }
     fn drop_behind(&self, position: u64, len: usize) {
         DiskFileWrapper::drop_behind(self, position, len);

@@ -6,6 +6,7 @@ use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::path::Path;
 use std::sync::Arc;
 
+mod buffered;
 mod damage;
 mod faults;
 mod model;

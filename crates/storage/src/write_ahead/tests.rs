@@ -121,25 +121,43 @@ fn many_dirty_segments_cost_one_sync() {
 }
 
 #[test]
+fn small_rounds_of_one_segment_use_it_only_while_they_follow_each_other_closely() {
+    let disk = FaultyMemDisk::new(1);
+    let (write_ahead, mut logs) = logs(&disk, 1);
+    let mut now = base::Monotonic::default();
+    let mut round_after = |millis, size| {
+        now = now.plus_millis(millis);
+        write_ahead.on_round(now);
+        append(&mut logs, size);
+        round(&disk, &write_ahead, &mut logs).unwrap()
+    };
+    assert!((0..40).all(|_| round_after(10, 10) == Committed::Files));
+    let close: Vec<Committed> = (0..20).map(|_| round_after(1, 10)).collect();
+    assert_eq!((close[0], close[19]), (Committed::Files, Committed::WriteAhead));
+    assert_eq!(round_after(1, 65_000), Committed::Files, "much is not written twice");
+    assert_eq!(round_after(10, 10), Committed::Files);
+}
+
+#[test]
 fn its_size_is_bounded_and_its_space_used_again() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 5);
-    let (mut by_file_system, mut retired) = (0, 0);
+    let (mut passed_by, mut retired) = (0, 0);
     for _ in 0..300 {
         append(&mut logs, 200);
-        by_file_system += usize::from(round(&disk, &write_ahead, &mut logs).unwrap() == Committed::FileSystem);
+        passed_by += usize::from(round(&disk, &write_ahead, &mut logs).unwrap() != Committed::WriteAhead);
         if write_ahead.is_filling() {
             retired += usize::from(write_ahead.retire().unwrap());
         }
     }
-    assert_eq!(by_file_system, 0, "there was always room");
+    assert_eq!(passed_by, 0, "there was always room");
     assert!(retired > 5);
     assert!(file(&disk).len() as u64 <= AREAS_AT + 2 * AREA);
     for _ in 0..100 {
         append(&mut logs, 200);
-        by_file_system += usize::from(round(&disk, &write_ahead, &mut logs).unwrap() == Committed::FileSystem);
+        passed_by += usize::from(round(&disk, &write_ahead, &mut logs).unwrap() != Committed::WriteAhead);
     }
-    assert!(by_file_system > 0, "a full file that nobody retires is passed by");
+    assert!(passed_by > 0, "a full file that nobody retires is passed by");
     assert!(write_ahead.retire().unwrap() && write_ahead.is_empty());
     write_ahead.remove().unwrap();
     assert!(disk.read(&Path::new("/d").join(WRITE_AHEAD_FILE)).unwrap().is_none());

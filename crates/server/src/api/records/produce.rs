@@ -21,6 +21,7 @@ use record::{DECOMPRESSED_BATCH_BYTES_MAX, ProducePolicy};
 use schemas::{Check, Refused};
 use std::borrow::Cow;
 use std::sync::Arc;
+use std::task::Poll;
 use storage::NewTransaction;
 use transactions::{Beginning, Settled};
 
@@ -156,6 +157,7 @@ fn answer(
     let (signal, mut refused) = (Arc::new(Signal::default()), Vec::new());
     let open = join(pending, &signal, &mut refused);
     Reply::Later(Box::pin(async move {
+        until_polled_again().await;
         wait_for_acks(&broker, caller.timers(), open, &signal, deadline, &mut refused).await;
         for (ack, refusal) in refused {
             let answer = &mut response.responses[ack.topic].partition_responses[ack.index];
@@ -185,6 +187,20 @@ fn join(pending: Vec<PendingAck>, signal: &Arc<Signal>, refused: &mut Vec<(Pendi
         signal.tell();
     }
     open
+}
+
+/// A connection polls an answer when it is made, and again when those before it have left. Most batches of a pipeline
+/// are committed by then, so they never need a timer or a waker.
+async fn until_polled_again() {
+    let mut is_first = true;
+    std::future::poll_fn(|cx| {
+        if !std::mem::take(&mut is_first) {
+            return Poll::Ready(());
+        }
+        cx.waker().wake_by_ref();
+        Poll::Pending
+    })
+    .await;
 }
 
 /// Waits until every batch is committed or `deadline`; adds those that were not to `refused`.

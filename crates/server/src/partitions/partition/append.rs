@@ -175,7 +175,11 @@ impl Partition {
             return Err(Refusal::new(ErrorCode::RecordListTooLarge, why));
         }
         let (_, epoch) = state.replica.leader();
-        let appended = match state.log.append(now, batch, epoch) {
+        let appended = match acks == -1 && state.replica.is_fsync() {
+            true => state.log.append_buffered(now, batch, epoch),
+            false => state.log.append(now, batch, epoch),
+        };
+        let appended = match appended {
             Ok(appended) => appended,
             Err(error) => {
                 drop(state);
@@ -192,7 +196,9 @@ impl Partition {
         let end = state.log.log_end();
         // An observer of the partition looks at its high watermark after an append of its own.
         let mut woken = if state.replica.on_appended(end) { state.woken() } else { Vec::new() };
-        woken.extend(state.followers());
+        if !state.is_gathering() {
+            woken.extend(state.followers());
+        }
         let written = Written::new(appended, epoch, state.replica.high_watermark());
         let has_reader = state.readers.iter().any(|(_, event)| *event == Event::Visible);
         let is_waited_for = acks == -1 || !state.commits.is_empty() || has_reader;

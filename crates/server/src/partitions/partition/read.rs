@@ -3,6 +3,7 @@
 use super::{Event, Isolation, Moved, Partition, State, offline};
 use base::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, Timestamp, TopicPartition, Uuid};
 use replication::Follower;
+use std::sync::Arc;
 use storage::{ReadError, Slice, TxnEntry};
 use stores::Records;
 
@@ -217,7 +218,7 @@ impl Partition {
     }
 
     /// The batches that a fetch may see.
-    pub(crate) fn read(&self, request: &ReadRequest) -> Result<ReadOutcome, Refusal> {
+    pub(crate) fn read(self: &Arc<Self>, request: &ReadRequest) -> Result<ReadOutcome, Refusal> {
         let mut state = self.lock();
         match request.from_leader {
             true => state.check(request.current_leader_epoch)?,
@@ -231,11 +232,15 @@ impl Partition {
         }
         let diverging = if request.last_fetched_epoch.0 >= 0 { diverging(&state, request)? } else { None };
         // R06: a follower whose log parts from this one has not what it asks for the next of.
+        let waited = state.commits.len();
         let moved = match request.follower.filter(|_| diverging.is_none()) {
             Some(follower) => state.fetched_by(follower, request.offset),
             None => Moved::default(),
         };
+        self.gather_next(&mut state, waited);
         let is_follower = request.follower.is_some();
+        let is_new = (state.replica.high_watermark()..=state.log.log_end()).contains(&request.offset);
+        let is_held = is_follower && is_new && state.is_gathering();
         let log_start = state.log.log_start();
         state.replica.on_log_start(log_start);
         let mut outcome = ReadOutcome {
@@ -253,7 +258,7 @@ impl Partition {
             may_join: request.follower.is_some_and(|(follower, ..)| state.replica.may_join(follower.node)),
             nearer: None,
         };
-        let read = if diverging.is_some() { Ok(()) } else { state.read_into(request, &mut outcome) };
+        let read = if diverging.is_some() || is_held { Ok(()) } else { state.read_into(request, &mut outcome) };
         drop(state);
         moved.tell();
         read.map(|()| outcome)

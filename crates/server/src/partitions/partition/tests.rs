@@ -1,3 +1,5 @@
+mod gather;
+
 use super::append::Asks;
 use super::{Event, Home, Partition, Signal, Together, log_config};
 use base::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, TopicPartition};

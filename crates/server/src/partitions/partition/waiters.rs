@@ -1,7 +1,7 @@
 //! How requests wait at partitions: one that waits for several is woken once, and the commits that it waits for are
 //! asked for at once.
 
-use super::{Event, Partition, Queued};
+use super::{Event, Partition, Queued, wake};
 use base::{Awaited, LeaderEpoch, NodeId, Offset, Refusal};
 use disks::{Commit, Committer};
 use std::sync::Arc;
@@ -70,15 +70,17 @@ impl Partition {
     ) -> Result<bool, Refusal> {
         let mut state = self.lock();
         let committed = state.is_committed(awaited)?;
-        let mut enqueue = Queued::No;
+        let (mut enqueue, mut followers) = (Queued::No, Vec::new());
         if !committed {
             state.commits.push((awaited, Arc::clone(signal)));
+            followers = self.gather_request(&mut state);
             enqueue = state.queue(Queued::Now);
         }
         drop(state);
         if enqueue != Queued::No {
             together.add(self);
         }
+        wake(followers);
         Ok(committed)
     }
 
@@ -147,6 +149,12 @@ impl Together {
             self.committer = Some(Arc::clone(&home.committer));
         }
         self.members.push(Arc::clone(partition) as Arc<dyn Commit>);
+    }
+
+    /// The partitions of the last log dir, whose commit the caller asks for itself.
+    pub(crate) fn take(mut self) -> Vec<Arc<dyn Commit>> {
+        self.committer = None;
+        std::mem::take(&mut self.members)
     }
 
     fn ask(&mut self) {

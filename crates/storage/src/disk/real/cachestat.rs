@@ -1,6 +1,5 @@
 //! cachestat(2), since Linux 6.5: how many pages of a range are in the page cache, in one system call. Neither rustix
-//! nor the standard library has it, so this file makes the call itself; it is the only one of the crate that needs
-//! `unsafe`.
+//! nor the standard library has it, so this file makes the call itself.
 #![expect(unsafe_code, reason = "a system call that no safe crate offers")]
 
 use std::fs::File;

@@ -86,6 +86,9 @@ impl DiskFile for Noting {
     fn read_ahead(&self, _position: u64, _len: usize) -> io::Result<()> {
         self.note("read_ahead", ())
     }
+    fn write_back(&self, _position: u64, _len: u64) -> io::Result<()> {
+        self.note("write_back", ())
+    }
     fn drop_behind(&self, _position: u64, _len: usize) {
         self.note("drop_behind", ()).unwrap();
     }
@@ -161,6 +164,7 @@ fn every_call_of_a_file_is_handed_on() {
     file.len().unwrap();
     assert!(file.is_in_memory(0, 0) && file.fd().is_none());
     file.read_ahead(0, 0).unwrap();
+    file.write_back(0, 0).unwrap();
     file.drop_behind(0, 0);
     file.drop_cache().unwrap();
     let all = [
@@ -172,6 +176,7 @@ fn every_call_of_a_file_is_handed_on() {
         "is_in_memory",
         "fd",
         "read_ahead",
+        "write_back",
         "drop_behind",
         "drop_cache",
     ];

@@ -134,7 +134,8 @@ impl Run {
         };
         let bytes = batch.bytes(usize::from(what % 90));
         let valid = ValidBatch::internal(&bytes).unwrap();
-        match self.log.append(Timestamp(self.clock), &valid, LeaderEpoch(self.epoch)) {
+        let append = if what % 11 < 6 { Log::append_buffered } else { Log::append };
+        match append(&mut self.log, Timestamp(self.clock), &valid, LeaderEpoch(self.epoch)) {
             Ok(appended) => {
                 assert!(!appended.duplicate);
                 assert_eq!((appended.first_offset.0, appended.last_offset.0 + 1), (batch.first, batch.end()));

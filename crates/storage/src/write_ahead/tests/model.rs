@@ -158,7 +158,8 @@ impl Run {
         self.next_value += count;
         let bytes = batch(first, count, usize::from(what % 300));
         let valid = ValidBatch::internal(&bytes).unwrap();
-        self.log(at).append(Timestamp(1_000), &valid, LeaderEpoch(0)).unwrap();
+        let append = if what % 7 < 4 { Log::append_buffered } else { Log::append };
+        append(self.log(at), Timestamp(1_000), &valid, LeaderEpoch(0)).unwrap();
         self.logs[at].written.extend(first..first + count);
     }
 
@@ -167,6 +168,8 @@ impl Run {
         for known in &mut self.logs {
             tickets.extend(known.log.as_mut().unwrap().ticket().unwrap());
         }
+        // The log dir is busy from its fourth round on, and then few segments go to the write-ahead file too.
+        (0..4).for_each(|_| self.write_ahead.on_round(base::Monotonic::default()));
         let disk = self.faulty();
         commit(disk.as_ref(), Path::new(ROOT), Some(&self.write_ahead), &tickets).unwrap();
         for known in &mut self.logs {

@@ -1,0 +1,60 @@
+use super::{Gathering, HOLD_MAX};
+use base::{Monotonic, SeededRng};
+
+const ROUND_US: u64 = 1_000;
+
+fn at(micros: u64) -> Monotonic {
+    Monotonic(micros * 1_000)
+}
+
+#[test]
+fn a_hold_ends_when_as_many_requests_wait_as_before_the_commit() {
+    let mut gathering = Gathering::new(at(0));
+    assert_eq!(gathering.on_commit(at(ROUND_US), 5), Some(at(3 * ROUND_US)));
+    assert!(!gathering.release(at(ROUND_US + 100), 4) && gathering.holds());
+    assert_eq!(gathering.on_commit(at(ROUND_US + 150), 4), None, "a commit within a hold does not lengthen it");
+    assert!(gathering.release(at(ROUND_US + 200), 5) && !gathering.holds());
+    assert_eq!(gathering.on_commit(at(2 * ROUND_US + 200), 5), Some(at(4 * ROUND_US + 200)));
+}
+
+#[test]
+fn a_producer_with_one_request_at_a_time_is_never_held() {
+    let mut gathering = Gathering::new(at(0));
+    assert!((1..100).all(|round| gathering.on_commit(at(round * ROUND_US), 1).is_none()));
+}
+
+#[test]
+fn a_hold_is_bounded_and_a_rest_is_no_round() {
+    let mut slow = Gathering::new(at(0));
+    assert_eq!(slow.on_commit(at(1_000_000), 2), Some(at(1_000_000).plus(HOLD_MAX)));
+    let mut rested = Gathering::new(at(0));
+    rested.on_first_request(at(1_000_000));
+    assert_eq!(rested.on_commit(at(1_000_100), 2), Some(at(1_000_300)));
+}
+
+/// Requests come at random times, `per_round` on average, whatever is answered. Returns the rounds and the holds.
+fn open_load(per_round: u64) -> (u64, u64) {
+    let (mut rng, mut gathering) = (SeededRng::new(per_round), Gathering::new(at(0)));
+    let mut comes = || usize::from(rng.next_u64() % 100 < per_round);
+    let (rounds, mut holds, mut now, mut waiting) = (50_000, 0, 0, 0);
+    for _ in 0..rounds {
+        let later: usize = (0..100).map(|_| comes()).sum();
+        now += ROUND_US;
+        holds += u64::from(gathering.on_commit(at(now), waiting + later).is_some());
+        waiting = later;
+        while gathering.holds() {
+            (now, waiting) = (now + ROUND_US / 100, waiting + comes());
+            gathering.release(at(now), waiting);
+        }
+    }
+    (rounds, holds)
+}
+
+/// A hold only delays such requests, so it has to stay out of their 99th percentile.
+#[test]
+fn requests_that_do_not_wait_for_answers_are_seldom_held() {
+    for per_round in [1, 2, 5, 20, 80] {
+        let (rounds, holds) = open_load(per_round);
+        assert!(holds > 0 && holds < rounds / 200, "{holds} holds with {per_round} requests a round");
+    }
+}

@@ -1,0 +1,107 @@
+//! A leader that gathers the requests of a producer with several in flight.
+
+use super::*;
+use crate::partitions::partition::{Isolation, ReadRequest};
+use base::{BrokerEpoch, Clock};
+use replication::Follower;
+use std::sync::atomic::{AtomicUsize, Ordering};
+
+/// A leader with one follower in sync.
+struct Pair {
+    disk: FaultyMemDisk,
+    clock: Arc<ManualClock>,
+    committer: Arc<Committer>,
+    partition: Arc<Partition>,
+}
+
+impl Pair {
+    /// It has just committed two rounds of three requests, and gathers the third for 2 ms.
+    fn gathering() -> Pair {
+        let (disk, clock) = (FaultyMemDisk::new(1), Arc::new(ManualClock::default()));
+        disk.create_dir(Path::new("/d")).unwrap();
+        let committer = Arc::new(Committer::new(Arc::clone(&clock) as Arc<dyn Clock>));
+        let pair = Pair { partition: partition(&disk, &committer, 0), disk, clock, committer };
+        elect(&pair.partition, 1, 0, (2, 2));
+        for end in [3, 6] {
+            (0..3).for_each(|_| pair.produce());
+            pair.clock.advance(1);
+            assert!(pair.round() && !pair.fetch(end));
+            assert_eq!(pair.partition.high_watermark(), Offset(end));
+        }
+        pair
+    }
+
+    fn produce(&self) {
+        let bytes = batch();
+        let written = self.partition.append_produced(&ValidBatch::internal(&bytes).unwrap(), -1, None, Timestamp(0));
+        let awaited = written.unwrap().awaited.expect("it is not committed yet");
+        assert_eq!(self.partition.wait_committed(awaited, &Arc::default(), &mut Together::default()), Ok(false));
+    }
+
+    fn round(&self) -> bool {
+        round(&self.disk, &self.committer)
+    }
+
+    /// Whether the follower gets records from `offset` on.
+    fn fetch(&self, offset: i64) -> bool {
+        let follower = Follower { node: NodeId(2), broker_epoch: BrokerEpoch(1) };
+        let read = self.partition.read(&ReadRequest {
+            offset: Offset(offset),
+            bytes_max: 1 << 20,
+            at_least_one: true,
+            isolation: Isolation::LogEnd,
+            current_leader_epoch: LeaderEpoch(0),
+            last_fetched_epoch: LeaderEpoch::NONE,
+            follower: Some((follower, self.clock.monotonic(), Offset::ZERO)),
+            from_leader: true,
+        });
+        read.unwrap().slice.is_some()
+    }
+
+    /// Lets the follower wait for records, and counts how often it is woken.
+    fn wait(&self) -> Arc<AtomicUsize> {
+        let woken = Arc::new(AtomicUsize::new(0));
+        let counted = Arc::clone(&woken);
+        let signal = Signal::calling(move || _ = counted.fetch_add(1, Ordering::Relaxed));
+        self.partition.watch(&Arc::new(signal), Event::Appended);
+        woken
+    }
+}
+
+#[test]
+fn disk_and_follower_get_a_producers_requests_together() {
+    let pair = Pair::gathering();
+    let woken = pair.wait();
+    for _ in 0..2 {
+        pair.produce();
+        pair.partition.watch(&Arc::default(), Event::Visible);
+        assert!(!pair.round() && !pair.fetch(6) && woken.load(Ordering::Relaxed) == 0);
+    }
+    assert!(pair.fetch(3), "committed records are never held back");
+    pair.produce();
+    assert!(pair.round() && pair.fetch(6) && woken.load(Ordering::Relaxed) == 1);
+    assert_eq!(pair.partition.high_watermark(), Offset(6), "the follower has not said that it has them");
+}
+
+#[test]
+fn a_hold_ends_at_its_time_when_the_requests_do_not_come() {
+    let pair = Pair::gathering();
+    let woken = pair.wait();
+    pair.produce();
+    pair.clock.advance(1);
+    assert!(!pair.round() && !pair.fetch(6));
+    pair.clock.advance(1);
+    assert!(pair.round() && pair.fetch(6) && woken.load(Ordering::Relaxed) == 1);
+}
+
+#[test]
+fn buffered_records_are_written_before_pagecache_confirms_them() {
+    let pair = Pair::gathering();
+    (0..2).for_each(|_| pair.produce());
+    let written = || pair.disk.file_len(Path::new("/d/t-0/00000000000000000000.log")).unwrap();
+    assert!(written() < pair.partition.size_bytes());
+    let own = BTreeMap::from([("durability".to_owned(), "pagecache".to_owned())]);
+    let topic = Arc::new(TopicConfig::resolve(&|_| None, &own).unwrap());
+    pair.partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
+    assert_eq!(written(), pair.partition.size_bytes());
+}

@@ -1,0 +1,73 @@
+//! How copiers wait for their records to be on disk.
+//!
+//! A copier has nothing to do meanwhile, so it saves two changes of threads by making the sync itself. But all copiers
+//! share a thread. So it leaves the sync to the committer when others are busy too, or when the node has a second log
+//! dir, which a hanging disk must not stop.
+
+use crate::broker::Broker;
+use crate::node::sync_round;
+use crate::partitions::partition::{Partition, Signal, Together};
+use base::NodeId;
+use std::cell::Cell;
+use std::sync::Arc;
+use storage::SyncTicket;
+use tokio::time::Duration;
+
+/// How long a commit may take before the copier looks again whether the disk has failed.
+const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
+
+/// Which thread may sync copied records.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub(crate) enum Syncs {
+    /// The copiers' own, too.
+    MayBlock,
+    /// Only the committers. The simulator cuts their rounds into steps.
+    ByCommitters,
+}
+
+/// The commits of a node's copiers.
+pub(super) struct Commits {
+    syncs: Syncs,
+    /// The leader whose records were committed last.
+    last: Cell<NodeId>,
+}
+
+impl Commits {
+    pub(super) fn new(syncs: Syncs) -> Self {
+        Self { syncs, last: Cell::new(NodeId::NONE) }
+    }
+
+    /// Waits until partitions that are copied from `leader` have nothing left to sync, all in one round of their log
+    /// dirs.
+    pub(super) async fn wait(&self, broker: &Broker, leader: NodeId, partitions: &[Arc<Partition>]) {
+        let is_alone = self.last.replace(leader) == leader;
+        let signal = Arc::new(Signal::default());
+        loop {
+            let mut together = Together::default();
+            signal.expect(partitions.len());
+            let mut waits = 0;
+            for partition in partitions {
+                match partition.wait_durable(&signal, &mut together) {
+                    true => waits += 1,
+                    false => signal.tell(),
+                }
+            }
+            if waits == 0 {
+                return;
+            }
+            match &broker.log_dirs[..] {
+                [handle] if is_alone && self.syncs == Syncs::MayBlock => {
+                    let sync =
+                        |tickets: &[SyncTicket]| sync_round(handle, &broker.metrics, broker.clock.as_ref(), tickets);
+                    handle.committer.commit_here(together.take(), &sync, &|error| handle.set_offline(error));
+                }
+                _ => drop(together),
+            }
+            let told = tokio::time::timeout(COMMIT_PATIENCE, signal.told()).await;
+            partitions.iter().for_each(|partition| partition.forget(&signal));
+            if told.is_err() {
+                tracing::warn!("a commit of copied records takes more than 5 s");
+            }
+        }
+    }
+}

@@ -1,0 +1,102 @@
+//! Small batches that wait in memory for their commit, and commits that give way.
+
+use super::*;
+use crate::{DiskFile, DiskFileWrapper, OpenFile, UnsyncedWrite};
+use std::io;
+use std::sync::Mutex;
+
+fn buffer(log: &mut Log, batches: usize) {
+    for _ in 0..batches {
+        let bytes = batch(log.log_end().0, 1, 4);
+        log.append_buffered(Timestamp(5_000), &ValidBatch::internal(&bytes).unwrap(), LeaderEpoch(0)).unwrap();
+    }
+}
+
+fn written(disk: &FaultyMemDisk) -> u64 {
+    disk.file_len(&Path::new(DIR).join("00000000000000000000.log")).unwrap()
+}
+
+#[test]
+fn the_batches_after_a_rounds_first_cost_one_write_and_are_durable_with_its_commit() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = new_log(&disk);
+    buffer(&mut log, 1);
+    assert_eq!(written(&disk), log.size_bytes());
+    let before = disk.operations();
+    buffer(&mut log, 9);
+    let ticket = log.ticket().unwrap().unwrap();
+    assert_eq!(disk.operations() - before, 1);
+    commit(&disk, Path::new("/d"), None, &[ticket]).unwrap();
+    let (mut log, _) = reopen(&disk.crash(), false, Offset::ZERO).unwrap();
+    assert_eq!(read_all(&mut log, Offset::ZERO), (0..10).collect::<Vec<_>>());
+}
+
+/// A producer with acks=1 is answered after its append, and its record has to outlive the process from then on.
+#[test]
+fn a_read_or_an_append_that_is_not_buffered_writes_the_buffer() {
+    let uses: [fn(&mut Log); 4] =
+        [expect_prefix, |log| _ = append(log, 1, 4), |log| log.roll().unwrap(), |log| log.flush().unwrap()];
+    for use_log in uses {
+        let disk = FaultyMemDisk::new(1);
+        let mut log = new_log(&disk);
+        buffer(&mut log, 5);
+        assert!(written(&disk) < log.size_bytes());
+        use_log(&mut log);
+        assert_eq!(written(&disk), log.size_bytes());
+        expect_prefix(&mut log);
+    }
+}
+
+#[test]
+fn r25_there_is_no_ticket_for_a_buffer_that_cannot_be_written() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = new_log(&disk);
+    buffer(&mut log, 5);
+    disk.fail_after(Some(0));
+    assert!(log.read(Offset::ZERO, log.log_end(), 1 << 20, true).is_err());
+    disk.fail_after(Some(0));
+    assert!(log.ticket().is_err());
+}
+
+/// A file that notes what it is asked to write back and to drop, and fails at the position `fails_at`.
+#[derive(Debug)]
+struct Watched {
+    file: Arc<dyn DiskFile>,
+    fails_at: Option<u64>,
+    seen: Mutex<Vec<(&'static str, u64, u64)>>,
+}
+
+impl DiskFileWrapper for Watched {
+    fn target(&self) -> &dyn DiskFile {
+        self.file.as_ref()
+    }
+
+    fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
+        self.seen.lock().unwrap().push(("write back", position >> 10, len >> 10));
+        if self.fails_at == Some(position) { Err(io::Error::other("EIO")) } else { Ok(()) }
+    }
+
+    fn drop_behind(&self, position: u64, len: usize) {
+        self.seen.lock().unwrap().push(("drop", position >> 10, len as u64 >> 10));
+    }
+}
+
+#[test]
+fn r25_a_commit_that_gives_way_is_written_back_in_slices_and_fails_with_any_of_them() {
+    let run = |gives_way, fails_at| {
+        let disk = FaultyMemDisk::new(1);
+        disk.create_dir(Path::new("/d")).unwrap();
+        let file = disk.open(Path::new("/d/f"), OpenMode::Write).unwrap();
+        let watched = Arc::new(Watched { file, fails_at, seen: Mutex::default() });
+        let file = OpenFile::new(Arc::clone(&watched) as Arc<dyn DiskFile>);
+        let writes = vec![UnsyncedWrite { file, base: Offset::ZERO, from: 200 << 10, to: 600 << 10 }];
+        let ticket = SyncTicket { writes, dirs: Vec::new(), up_to: Offset(1), cuts: 0, key: None, gives_way };
+        let is_committed = commit(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).is_ok();
+        ticket.drop_behind();
+        (is_committed, watched.seen.lock().unwrap().clone())
+    };
+    let slices = [("write back", 200, 56), ("write back", 256, 256), ("write back", 512, 88), ("drop", 0, 600)];
+    assert_eq!(run(true, None), (true, slices.to_vec()));
+    assert_eq!(run(false, None), (true, Vec::new()));
+    assert!(!run(true, Some(256 << 10)).0);
+}
