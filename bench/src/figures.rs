@@ -97,8 +97,8 @@ pub const CLEANING: Figure = lower("cleaning", "s");
 pub const CLEANING_CPU: Figure = lower("CPU of cleaning", "s");
 /// As the p99 of a client that appends meanwhile.
 pub const P99_BESIDE: Figure = lower("p99 meanwhile", "us");
-/// The same beside a process that only writes and syncs as many bytes on the same disk.
-pub const P99_BESIDE_WRITER: Figure = lower("p99 beside a bare writer", "us");
+/// The same beside a process that only receives as many bytes and writes them to the same disk.
+pub const P99_BESIDE_FOLLOWER: Figure = lower("p99 beside a bare follower", "us");
 /// The same beside a process that only reads as many bytes and sends them over loopback.
 pub const P99_BESIDE_RELAY: Figure = lower("p99 beside a bare relay", "us");
 /// From a producer to a consumer that waits for its records.

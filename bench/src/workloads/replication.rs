@@ -6,8 +6,8 @@ use super::{Done, Entry};
 use crate::admin;
 use crate::cluster::{Cluster, NODES};
 use crate::figures::{
-    CATCH_UP, Contest, FDATASYNC, IDLE, MAKING, MEMORY, Measure, P50, P99, P99_BESIDE, P99_BESIDE_WRITER, RATE, RELED,
-    Row, SLOWEST_PRODUCE,
+    CATCH_UP, Contest, FDATASYNC, IDLE, MAKING, MEMORY, Measure, P50, P99, P99_BESIDE, P99_BESIDE_FOLLOWER, RATE,
+    RELED, Row, SLOWEST_PRODUCE,
 };
 use crate::lab::{CEILING, KAFKA, Lab, Ours, THALWEG, await_folders};
 use crate::load::bystander::{beside, one_record, pause};
@@ -19,16 +19,21 @@ use crate::rounds::{Case, Round, interleave, take_turns};
 use crate::wire::batch;
 use conformance::fault::{During, Fault};
 use conformance::process::{CLIENT_DEADLINE, now};
+use std::io::Read;
+use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
+use storage::{Disk, OpenMode, RealDisk};
 
 /// The configs of every replicated topic.
 pub(super) const TWO_IN_SYNC: &[(&str, &str)] = &[("min.insync.replicas", "2")];
 const PROMISE: &str = "three replicas, min.insync.replicas=2, acks=all. `thalweg` answers when all three have the batch on disk; \
     `thalweg pagecache` and Kafka when all three have it in memory. CPU and memory are those of the three together";
 const PARTITIONS: i32 = 10_000;
-/// The default of `replica.fetch.max.bytes`.
-const FETCHED_BYTES: usize = 1 << 20;
+/// The part of one node's ingest rate that a follower is to catch up at.
+const CATCH_UP_SHARE: f64 = 0.6;
+/// Bytes that the bare follower writes back at a time. With fewer the disk does not reach that rate.
+const SLICE_BYTES: usize = 256 << 10;
 /// A cluster gets this long to finish its work before it counts as idle, and is then watched as long.
 const REST: Duration = Duration::from_secs(5);
 /// A JVM gets this much load of a case before it is measured. Three of them share two cores with their compilers.
@@ -145,7 +150,7 @@ fn catch_up(lab: &Lab<'_>) -> Result<Row, Fault> {
         load: format!(
             "a follower has missed {:.2} GB; timed from the start of its process until it is in sync. `rate` is what one node takes \
              with acks=1 and no replicas. p99 is that of a client with acks=all on the two other nodes. All nodes have one \
-             disk; the bare writer puts as many bytes on it, with a sync for each MiB",
+             disk; the bare follower receives as many bytes and writes them back in slices, at 0.6 of `rate`",
             lab.options.bytes_max() as f64 / 1e9
         ),
         promise: "default settings",
@@ -181,21 +186,38 @@ fn follower_away(lab: &Lab<'_>, on: &Cluster, number: usize) -> Result<Measure, 
         Ok(now() - started)
     })?;
     delete(on, &missed)?;
-    let ((), mut control) = beside(&address, &asks, || write_and_sync(lab))?;
+    let ((), mut control) = beside(&address, &asks, || bare_follower(lab, CATCH_UP_SHARE * megabytes / seconds))?;
     delete(on, &other)?;
     let ([usual], [slow]) = (quiet[0].quantiles([0.99]), meanwhile[0].quantiles([0.99]));
     let rates = Measure::default().with(RATE, megabytes / seconds).with(CATCH_UP, megabytes / took.as_secs_f64());
-    Ok(rates.with(P99, usual).with(P99_BESIDE, slow).with(P99_BESIDE_WRITER, control[0].quantiles([0.99])[0]))
+    Ok(rates.with(P99, usual).with(P99_BESIDE, slow).with(P99_BESIDE_FOLLOWER, control[0].quantiles([0.99])[0]))
 }
 
-/// Does to the disk what a follower does that catches up, without a broker.
-fn write_and_sync(lab: &Lab<'_>) -> Result<(), Fault> {
-    let (path, block) = (lab.scene.path("bare-writer"), vec![1; FETCHED_BYTES]);
-    let file = std::fs::File::create(&path).during(path.display())?;
-    for position in (0..lab.options.bytes_max()).step_by(FETCHED_BYTES) {
-        file.write_all_at(&block, position).and_then(|()| file.sync_data()).during(path.display())?;
-    }
-    std::fs::remove_file(&path).during(path.display())
+/// The least that catching up at `rate` MB/s takes, without a broker: one thread sends a file's bytes over loopback,
+/// and another writes them to the disk a slice at a time.
+fn bare_follower(lab: &Lab<'_>, rate: f64) -> Result<(), Fault> {
+    let (source, copy) = (lab.scene.path("bare-leader"), lab.scene.path("bare-follower"));
+    let (mut slice, slices) = (vec![1; SLICE_BYTES], lab.options.bytes_max() / SLICE_BYTES as u64);
+    std::fs::write(&source, &slice).during(source.display())?;
+    let file = RealDisk::default().open(&copy, OpenMode::Truncate).during(copy.display())?;
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let (from, sender) = (std::fs::File::open(&source)?, TcpStream::connect(listener.local_addr()?)?);
+    let mut receiver = listener.accept()?.0;
+    std::thread::scope(|scope| {
+        // It ends with an error once the receiver is closed.
+        scope.spawn(move || while rustix::fs::sendfile(&sender, &from, Some(&mut 0), SLICE_BYTES).is_ok() {});
+        let started = now();
+        for position in (0..slices).map(|at| at * SLICE_BYTES as u64) {
+            let ahead = Duration::from_secs_f64(position as f64 / 1e6 / rate).saturating_sub(now() - started);
+            pause(ahead)?;
+            receiver.read_exact(&mut slice)?;
+            file.write_all_at(&[&slice], position).during(copy.display())?;
+            file.write_back(position, SLICE_BYTES as u64).during(copy.display())?;
+        }
+        drop(receiver);
+        file.sync_data().during(copy.display())
+    })?;
+    [source, copy].iter().try_for_each(|path| std::fs::remove_file(path).during(path.display()))
 }
 
 fn crowded(lab: &Lab<'_>) -> Result<Row, Fault> {
