@@ -27,8 +27,9 @@ const TOLERANCE: f64 = 0.10;
 const SYSTEM_CALLS_MORE_MAX: f64 = 0.5;
 const BASELINE: &str = "bench/baseline.json";
 const TOPIC: &str = "gate";
-/// Many times what a node needs to go to sleep, also under a tool.
-const PAUSE: Duration = Duration::from_millis(2);
+/// Many times what a node needs to go to sleep, also under a tool. A shorter one would make the log dir busy on a
+/// quick machine only, and its commits would then take another path.
+const PAUSE: Duration = Duration::from_millis(9);
 /// Fetched again and again.
 const LOG_BATCHES: usize = 16;
 

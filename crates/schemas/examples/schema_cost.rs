@@ -1,4 +1,5 @@
-//! `time cargo run --release --example schema_cost -p schemas -- check 100000000`: what schemas cost a node and a registry.
+//! Measures what schemas cost a node and a registry:
+//! `time cargo run --release --example schema_cost -p schemas -- check 100000000`.
 //!
 //! `check` looks at the schema ids of so many records of 100 bytes, as a broker does for a topic with
 //! `confluent.value.schema.validation`; `check-lz4` and `check-zstd` do so in compressed batches. `load` takes so many

@@ -18,7 +18,7 @@ const SYNCS_MAX: usize = 8;
 /// A round with more bytes a segment than this is bound by the device, and writing them twice would cost more than a
 /// sync.
 const BYTES_PER_FILE_MAX: u64 = 256 << 10;
-/// Bytes that no request waits for are written back in slices of this size. Smaller ones leave the device idle between them.
+/// Bytes that no request waits for are written back in slices of this size. Smaller ones leave the device idle.
 const WRITE_BACK_BYTES: u64 = 256 << 10;
 
 /// How a round was made durable.

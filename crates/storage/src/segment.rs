@@ -269,7 +269,7 @@ impl Segment {
         self.times.append(disk, || folder.file(self.base, "timeindex"), entry)
     }
 
-    /// Writes buffered batches and both indexes; `last` adds the closing time entry that a rolled or closed segment has.
+    /// Writes buffered batches and both indexes; `last` adds the closing time entry of a rolled or closed segment.
     pub(crate) fn flush_indexes(&mut self, disk: &dyn Disk, folder: &Folder, last: bool) -> Result<(), DiskError> {
         self.write_out(disk, folder)?;
         if last {
