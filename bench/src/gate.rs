@@ -27,9 +27,11 @@ const TOLERANCE: f64 = 0.10;
 const SYSTEM_CALLS_MORE_MAX: f64 = 0.5;
 const BASELINE: &str = "bench/baseline.json";
 const TOPIC: &str = "gate";
-/// Many times what a node needs to go to sleep, also under a tool. A shorter one would make the log dir busy on a
-/// quick machine only, and its commits would then take another path.
-const PAUSE: Duration = Duration::from_millis(9);
+/// Many times what a node needs to go to sleep, also under a tool.
+const PAUSE: Duration = Duration::from_millis(2);
+/// Before a request with acks=all. After a shorter pause the log dir would be busy on a quick machine only, and its
+/// commits would then take another path.
+const DURABLE_PAUSE: Duration = Duration::from_millis(8);
 /// Fetched again and again.
 const LOG_BATCHES: usize = 16;
 
@@ -133,7 +135,7 @@ fn load(address: &str, work: Work, requests: usize) -> Result<(), Fault> {
     };
     let mut offset = 1;
     for _ in 0..requests {
-        pause(PAUSE)?;
+        pause(if matches!(work, Work::Produce(-1)) { DURABLE_PAUSE } else { PAUSE })?;
         match work {
             Work::Produce(_) => expect_written(&mut connection, &mut small)?,
             Work::Fetch => {

@@ -16,7 +16,7 @@ const CLUSTER_STEPS: u64 = 20_000;
 const CONTROL_SEEDS: u64 = 60;
 
 /// Runs with tiered storage, each of which has a day after it.
-const TIERED_SEEDS: u64 = 4;
+const TIERED_SEEDS: u64 = 6;
 /// Runs with a streams application.
 const STREAMS_SEEDS: u64 = 8;
 const STREAMS_STEPS: u64 = 20_000;

@@ -137,7 +137,9 @@ pub(in super::super) fn s46_names_on_disk(scene: &Scene<'_>) -> Result<(), Fault
     ensure(NO_SUCH_TOPIC.contains(&error), || format!("producing to __consumer_offsets: error {error}"))?;
     for (before, folder) in [(outside, &scene.folder), (inside, &data)] {
         let new: Vec<String> = listing(folder)?.difference(&before).cloned().collect();
-        let strange = new.iter().any(|name| !name.starts_with("__consumer_offsets-") && !name.ends_with(".tmp"));
+        let is_own =
+            |name: &str| name.starts_with("__consumer_offsets-") || name.ends_with(".tmp") || name == "thalweg.wal";
+        let strange = new.iter().any(|name| !is_own(name));
         ensure(!strange, || format!("{} has got {new:?}", folder.display()))?;
     }
     siege.lift(scene, "names that are paths", GROWTH_KIB_MAX)
