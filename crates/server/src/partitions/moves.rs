@@ -147,11 +147,12 @@ impl Partitions {
         }
     }
 
-    /// Whether a copy of the partition is there, so that its log has to be somewhere.
+    /// Whether a copy of the partition is there, so that its log has to be somewhere. A copy without a topic id does
+    /// not count: it was cut short before the metadata heard of it, and may be of an earlier topic of the name.
     pub(super) fn has_future(&self, tp: &TopicPartition, id: Uuid) -> bool {
         let is_its = |left: &Left| {
             let disk = self.dirs[left.dir].dir.disk();
-            left.tp == *tp && !matches!(owner(disk.as_ref(), &left.path, id), Ok(Owner::Other(_)))
+            left.tp == *tp && !matches!(owner(disk.as_ref(), &left.path, id), Ok(Owner::Other(_) | Owner::None))
         };
         self.moves.left.lock().iter().any(is_its)
     }
@@ -301,8 +302,9 @@ impl Turn<'_> {
         let options = LogOptions { folder, config, recovery_point, log_start, compacted_to, clean: false };
         let mut copy = Log::create(Arc::clone(handle.dir.disk()), options)?;
         copy.write_topic_id(self.key.0)?;
-        // Before the metadata say that the replica is here. A start without the old log dir would else find nothing,
-        // and make an empty log.
+        // The folder and its topic id are on disk before the metadata say that the replica is here. A start without
+        // the old log dir would else find nothing, and make an empty log.
+        copy.flush()?;
         handle.dir.sync_names()?;
         tracing::info!(partition = %tp, to = %handle.dir.path().display(), "the replica moves to another log dir");
         Ok(copy)
