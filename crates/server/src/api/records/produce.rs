@@ -44,6 +44,8 @@ struct PendingAck {
     partition: Arc<Partition>,
     /// The records whose commit confirms the batch.
     awaited: Awaited,
+    /// Earlier records wait for their commit too.
+    is_queued: bool,
     /// Where its answer stands in the response.
     topic: usize,
     index: usize,
@@ -98,8 +100,8 @@ fn produce(
                 failed = Some(error.refusal.clone());
             }
             let (answer, wait) = partition_answer(data.index, outcome);
-            if let (Some((partition, awaited)), ACKS_ALL) = (wait, request.acks) {
-                pending.push(PendingAck { partition, awaited, topic: topic_index, index });
+            if let (Some((partition, awaited, is_queued)), ACKS_ALL) = (wait, request.acks) {
+                pending.push(PendingAck { partition, awaited, is_queued, topic: topic_index, index });
             }
             answers.push(answer);
         }
@@ -157,7 +159,9 @@ fn answer(
     let (signal, mut refused) = (Arc::new(Signal::default()), Vec::new());
     let open = join(pending, &signal, &mut refused);
     Reply::Later(Box::pin(async move {
-        until_polled_again().await;
+        if open.iter().any(|ack| ack.is_queued) {
+            until_polled_again().await;
+        }
         wait_for_acks(&broker, caller.timers(), open, &signal, deadline, &mut refused).await;
         for (ack, refusal) in refused {
             let answer = &mut response.responses[ack.topic].partition_responses[ack.index];
@@ -375,11 +379,11 @@ fn rejected(rejection: record::Rejection, bytes: &[u8], partition: &Partition) -
     }
 }
 
-type Wait = Option<(Arc<Partition>, Awaited)>;
+type Wait = Option<(Arc<Partition>, Awaited, bool)>;
 
 fn partition_answer(index: i32, outcome: Result<Produced, ProduceError>) -> (PartitionProduceResponse<'static>, Wait) {
     match outcome {
-        Ok(Produced { partition, written: Written { appended, awaited } }) => {
+        Ok(Produced { partition, written: Written { appended, awaited, is_queued } }) => {
             let answer = PartitionProduceResponse {
                 index,
                 base_offset: appended.first_offset.0,
@@ -387,7 +391,7 @@ fn partition_answer(index: i32, outcome: Result<Produced, ProduceError>) -> (Par
                 log_start_offset: appended.log_start_offset.0,
                 ..PartitionProduceResponse::default()
             };
-            (answer, awaited.map(|awaited| (partition, awaited)))
+            (answer, awaited.map(|awaited| (partition, awaited, is_queued)))
         }
         Err(error) => {
             let record_errors = error.record_errors.into_iter().map(|(index, message)| BatchIndexAndErrorMessage {

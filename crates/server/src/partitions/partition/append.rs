@@ -25,12 +25,15 @@ pub(crate) struct Written {
     pub(crate) appended: Appended,
     /// The records whose commit confirms it to a producer with acks=all; `None` when they are committed.
     pub(crate) awaited: Option<Awaited>,
+    /// Records before it are not committed yet.
+    pub(crate) is_queued: bool,
 }
 
 impl Written {
     fn new(appended: Appended, epoch: LeaderEpoch, high_watermark: Offset) -> Written {
         let awaited = Awaited { end: appended.last_offset.plus(1), epoch };
-        Written { appended, awaited: (awaited.end > high_watermark).then_some(awaited) }
+        let is_queued = appended.first_offset > high_watermark;
+        Written { appended, awaited: (awaited.end > high_watermark).then_some(awaited), is_queued }
     }
 }
 
