@@ -17,7 +17,8 @@ const GATHER_MAX: usize = 64;
 /// Smaller ones cost three times the CPU: each ends in a push that wakes the reader (docs/internals/hot-path.md).
 const SLICE_BYTES: usize = 1024 * 1024;
 /// As [`SLICE_BYTES`], of bytes in this process's memory. The kernel copies those, which takes several times as long.
-const HELD_SLICE_BYTES: usize = 256 * 1024;
+/// Slices of 256 KiB more than double the p99 of other clients, and tiered storage is read no faster with them.
+const HELD_SLICE_BYTES: usize = 32 * 1024;
 /// File bytes of one copy, for files that sendfile cannot take.
 const COPY_BYTES: usize = 64 * 1024;
 /// File bytes that go to TLS at a time, while its records leave at once: 256 KiB cost a third less CPU than 64 KiB.
