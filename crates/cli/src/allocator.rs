@@ -3,10 +3,13 @@
 //! The allocator keeps what was freed, page by page, and gives pages back to the system while it is asked for others.
 //! A node at rest asks for none.
 
-#![expect(
-    unsafe_code,
-    reason = "a function of the allocator and two symbols of the linker, which no safe crate offers"
-)]
+#![expect(unsafe_code, reason = "functions of the allocator and of the C library, which no safe crate offers")]
+
+use std::ffi::{c_int, c_void};
+use std::ops::Range;
+
+/// Smaller segments are not worth a system call. This also leaves out the vDSO, which is no file.
+const SEGMENT_BYTES_MIN: usize = 64 << 10;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -15,11 +18,6 @@ unsafe extern "C" {
     /// Collects what the calling thread has freed, and gives pages back that were free for a while; all of them with
     /// `force`.
     fn mi_collect(force: bool);
-
-    /// The first byte of the program in memory, at the start of a page.
-    static __ehdr_start: u8;
-    /// The end of its code. Nothing before it is ever written.
-    static etext: u8;
 }
 
 /// Gives free memory back to the system; see [`server::Environment`].
@@ -28,16 +26,64 @@ pub(crate) fn release(all: bool) {
     unsafe { mi_collect(all) }
 }
 
-/// Unmaps the pages of the program's code and constants. Those that are used again come back from the page cache.
+/// Unmaps the code and constants of the program and of its libraries. Pages that are used again come back from the page
+/// cache.
 ///
 /// A start runs through megabytes that serving does not need: relocations, the command line, configs and recovery.
 ///
 /// # Errors
 /// The system refuses, as it does when the pages are locked in memory.
 pub(crate) fn release_program() -> std::io::Result<()> {
-    let (start, end) = (&raw const __ehdr_start, &raw const etext);
-    // SAFETY: the range begins at a page, and is a read-only mapping of a file. Linkers begin the next mapping at a
-    // page of its own. So each dropped page is read again with the same bytes, whichever thread needs it.
-    let result = unsafe { libc::madvise(start.cast_mut().cast(), end.addr() - start.addr(), libc::MADV_DONTNEED) };
-    if result == 0 { Ok(()) } else { Err(std::io::Error::last_os_error()) }
+    for pages in read_only_pages() {
+        // SAFETY: these are whole pages of a file that are never written. Each is read again with the same bytes,
+        // whichever thread needs it.
+        if unsafe { libc::madvise(pages.start as *mut c_void, pages.len(), libc::MADV_DONTNEED) } != 0 {
+            return Err(std::io::Error::last_os_error());
+        }
+    }
+    Ok(())
+}
+
+/// The addresses of the whole pages in all read-only segments that were loaded from files.
+fn read_only_pages() -> Vec<Range<usize>> {
+    unsafe extern "C" fn add(object: *mut libc::dl_phdr_info, _: usize, found: *mut c_void) -> c_int {
+        // SAFETY: the loader passes a valid description with so many headers, and `found` as it was given below.
+        let (object, found) = unsafe { (&*object, &mut *found.cast::<Vec<Range<usize>>>()) };
+        // SAFETY: as above.
+        let headers = unsafe { std::slice::from_raw_parts(object.dlpi_phdr, usize::from(object.dlpi_phnum)) };
+        // SAFETY: it only reads a setting.
+        let page = unsafe { libc::sysconf(libc::_SC_PAGESIZE) }.unsigned_abs() as usize;
+        for header in headers.iter().filter(|one| one.p_type == libc::PT_LOAD && one.p_flags & libc::PF_W == 0) {
+            let start = object.dlpi_addr.wrapping_add(header.p_vaddr) as usize;
+            found.push(start.next_multiple_of(page)..(start + header.p_filesz as usize) / page * page);
+        }
+        0
+    }
+    let mut found: Vec<Range<usize>> = Vec::new();
+    // SAFETY: `add` takes the pointer for what it is, and only during this call.
+    unsafe { libc::dl_iterate_phdr(Some(add), (&raw mut found).cast()) };
+    found.retain(|pages| pages.len() >= SEGMENT_BYTES_MIN);
+    found
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{read_only_pages, release_program};
+
+    #[test]
+    fn only_read_only_pages_of_files_are_unmapped() {
+        let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
+        let address = |hex| usize::from_str_radix(hex, 16).unwrap();
+        let ranges = read_only_pages();
+        assert!(ranges.iter().any(|pages| pages.contains(&(release_program as *const ()).addr())));
+        for pages in ranges {
+            let is_around = |line: &&str| {
+                let (start, end) = line.split_once(' ').unwrap().0.split_once('-').unwrap();
+                address(start) <= pages.start && pages.end <= address(end)
+            };
+            let fields: Vec<&str> = maps.lines().find(is_around).unwrap().split_whitespace().collect();
+            assert!(!fields[1].contains('w') && fields[5].starts_with('/'), "{fields:?}");
+        }
+        release_program().unwrap();
+    }
 }
