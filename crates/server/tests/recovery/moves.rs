@@ -125,7 +125,7 @@ fn cut_at(at: u64) -> bool {
     let is_whole = matches!(ends[..], [(2, end)] if end >= confirmed);
     assert!(is_whole, "cut at {at}: {confirmed} were confirmed, and there is {ends:?} in {:?}", folders(&left));
     assert_eq!(driven.produce("t", 1, -1), [0], "cut at {at}");
-    // What is left of the copy must not pass for that of a later topic of the name.
+    // A leftover copy must not count for a later topic of the same name.
     driven.delete("t");
     driven.create("t", 1);
     assert_eq!(driven.produce("t", 1, -1), [0], "cut at {at}: a new topic beside {:?}", folders(&left));
