@@ -295,7 +295,7 @@ impl Partitions {
 
     /// Takes over what the controller has decided about a partition. One that an earlier start of this node led is not
     /// led before the controller knows of this one: another node may lead it by now.
-    fn elect(&self, partition: &Partition, registration: &PartitionRegistration) {
+    fn elect(&self, partition: &Arc<Partition>, registration: &PartitionRegistration) {
         let is_known = self.incarnation.get().is_none() || self.is_registered.load(Ordering::Acquire);
         if registration.leader == self.node && !is_known {
             return;

@@ -332,15 +332,15 @@ impl Partition {
     }
 
     /// Takes over what the controller has decided.
-    pub(crate) fn follow(&self, now: Monotonic, decision: &Decision, metrics: &ReplicaMetrics) {
+    pub(crate) fn follow(self: &Arc<Self>, now: Monotonic, decision: &Decision, metrics: &ReplicaMetrics) {
         let mut state = self.lock();
         let (known, before, in_sync) =
             (state.replica.leader(), state.replica.high_watermark(), state.replica.in_sync());
         if !state.replica.follow(now, decision) {
             return;
         }
+        let is_elected = state.replica.leads() && state.replica.leader() != known;
         if state.replica.leads() {
-            let is_elected = state.replica.leader() != known;
             let now_in_sync = state.replica.in_sync();
             metrics.elections.add(u64::from(is_elected));
             if !is_elected {
@@ -360,7 +360,10 @@ impl Partition {
             }
             moved.woken.extend(state.all_waiters());
         }
+        // No copier asks for the commit of the last copied records any more.
+        let enqueue = if is_elected { state.queue(Queued::Now) } else { Queued::No };
         drop(state);
+        self.enqueue(enqueue);
         moved.tell();
     }
 

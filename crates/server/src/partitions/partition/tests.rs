@@ -32,12 +32,13 @@ pub(crate) fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index:
     let replica = Replica::new(NodeId(1), true, Offset::ZERO, Offset::ZERO);
     let home = Arc::new(Home { dir: 0, committer: Arc::clone(committer), room: Arc::new(Room::new(0)) });
     let partition = Partition::new(TopicPartition::new("t", index), home, log, replica, topic, Arc::default());
+    let partition = Arc::new(partition);
     elect(&partition, 1, 0, (1, 1));
-    Arc::new(partition)
+    partition
 }
 
 /// The controller elects a leader in an epoch, of so many replicas, so many of them in sync.
-fn elect(partition: &Partition, leader: i32, epoch: i32, (replicas, isr): (i32, i32)) {
+fn elect(partition: &Arc<Partition>, leader: i32, epoch: i32, (replicas, isr): (i32, i32)) {
     let decision = Decision {
         leader: NodeId(leader),
         leader_epoch: LeaderEpoch(epoch),
@@ -446,4 +447,21 @@ fn r13_a_replica_begins_within_a_batch() {
     let piece = partition.read_for_copy(Some(nothing.to), 1 << 20).unwrap();
     super::append_piece(copy, Timestamp(0), &piece).unwrap();
     assert_eq!((copy.log_start(), copy.log_end()), (start, Offset(9)));
+}
+
+/// A copier asks for the commit of what it has appended only while it still copies the partition.
+#[test]
+fn a_follower_that_is_elected_commits_what_it_has_just_copied() {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new("/d")).unwrap();
+    let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
+    let partition = partition(&disk, &committer, 0);
+    elect(&partition, 2, 1, (2, 2));
+    let mut builder = BatchBuilder::new(BatchOptions { leader_epoch: LeaderEpoch(1), ..Default::default() });
+    builder.append(&NewRecord { value: Some(b"v"), ..NewRecord::default() });
+    assert_eq!(partition.append_copied(LeaderEpoch(1), &builder.build(), Offset(0), Offset(0), Timestamp(0)), Ok(true));
+    assert!(!round(&disk, &committer));
+    elect(&partition, 1, 2, (1, 1));
+    assert!(round(&disk, &committer));
+    assert_eq!(partition.high_watermark(), Offset(1));
 }
