@@ -73,7 +73,7 @@ mod tests {
     #[test]
     fn only_read_only_pages_of_files_are_unmapped() {
         let maps = std::fs::read_to_string("/proc/self/maps").unwrap();
-        let address = |hex| usize::from_str_radix(hex, 16).unwrap();
+        let address = |hex: &str| usize::from_str_radix(hex, 16).unwrap();
         let ranges = read_only_pages();
         assert!(ranges.iter().any(|pages| pages.contains(&(release_program as *const ()).addr())));
         for pages in ranges {
