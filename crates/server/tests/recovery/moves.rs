@@ -120,7 +120,8 @@ fn cut_at(at: u64) -> bool {
         }
     };
     drop(driven);
-    let mut driven = start(&left);
+    // With the seed of the first start, the later topic would get the id of the first.
+    let mut driven = Driven::start_seeded(Arc::new(left.clone()), &DIRS, 77);
     let ends = driven.ends("t");
     let is_whole = matches!(ends[..], [(2, end)] if end >= confirmed);
     assert!(is_whole, "cut at {at}: {confirmed} were confirmed, and there is {ends:?} in {:?}", folders(&left));
