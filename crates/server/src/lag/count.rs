@@ -92,16 +92,19 @@ pub(crate) async fn count(broker: &Arc<Broker>, places: &mut [Place], is_exact: 
         ask_share_coordinator(broker, place).await;
     }
     let mut elsewhere: BTreeMap<NodeId, Vec<&mut Place>> = BTreeMap::new();
+    // Groups at the same offset share one look at the log, as they do when another node leads.
+    let mut here: BTreeMap<(Uuid, i32, i64), Option<Answer>> = BTreeMap::new();
     let mut pace = Pace::new(&broker.clock);
     for place in places {
         pace.give_way().await;
         match broker.leader_of(place.id, &place.topic, place.partition) {
             Some((leader, _)) if leader == broker.node_id => {
-                let question = Question { is_exact, offsets: vec![place.committed.unwrap_or(NO_COMMIT)] };
-                let partition = broker.partitions.get(place.id, place.partition);
-                if let Some(Ok(answer)) = partition.map(|partition| leader::answer(&partition, &question)) {
-                    place.take(&answer, 0);
-                }
+                let offset = place.committed.unwrap_or(NO_COMMIT);
+                let answer = here.entry((place.id, place.partition, offset)).or_insert_with(|| {
+                    let partition = broker.partitions.get(place.id, place.partition)?;
+                    leader::answer(&partition, &Question { is_exact, offsets: vec![offset] }).ok()
+                });
+                answer.iter().for_each(|answer| place.take(answer, 0));
             }
             Some((leader, _)) if leader != NodeId::NONE => elsewhere.entry(leader).or_default().push(place),
             Some(_) | None => {}

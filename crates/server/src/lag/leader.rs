@@ -12,12 +12,14 @@ struct Effort {
     reads: usize,
     /// Bytes of each.
     bytes: usize,
+    /// Bytes of a read that follows a large batch. The next batch is likely to be large too.
+    bytes_after_large: usize,
 }
 
 /// For what happens each minute, or with each scrape. Headers are enough, so a read may be short.
-const QUICK: Effort = Effort { reads: 16, bytes: 8 << 10 };
+const QUICK: Effort = Effort { reads: 16, bytes: 8 << 10, bytes_after_large: 1 << 10 };
 /// For somebody who looks at a group. A batch that is whole tells the exact time of its records.
-const EXACT: Effort = Effort { reads: 64, bytes: 64 << 10 };
+const EXACT: Effort = Effort { reads: 64, bytes: 64 << 10, bytes_after_large: 64 << 10 };
 /// So many offsets are looked at in any log: its producers of transactions may have been forgotten.
 const NEAR: i64 = 10_000;
 /// Bytes of the log that one look covers, batches that are passed over by their headers included.
@@ -63,17 +65,20 @@ fn look(partition: &Arc<Partition>, from: i64, end: i64, effort: Effort) -> Read
         let Some(slice) = read.slice else { break };
         let aborted = read.aborted.unwrap_or_default();
         walk.add_aborted(aborted.iter().map(|entry| (entry.producer_id.0, entry.first_offset.0)));
-        let mut at = 0;
+        let (mut at, mut next_bytes) = (0, effort.bytes);
         while at < slice.len && reads > 0 && !walk.is_done() {
             reads -= 1;
-            let wanted = effort.bytes.min(slice.len - at);
+            let wanted = next_bytes.min(slice.len - at);
             let Ok(got) = slice.file.read_at(&mut bytes[..wanted], slice.position + at as u64) else {
                 return finish(partition, walk);
             };
-            match walk.look(&bytes[..got]) {
-                0 => return finish(partition, walk),
-                passed => at += passed,
+            let passed = walk.look(&bytes[..got]);
+            if passed == 0 {
+                return finish(partition, walk);
             }
+            at += passed;
+            let was_large = passed > got + effort.bytes / 2;
+            next_bytes = if was_large { effort.bytes_after_large } else { effort.bytes };
         }
     }
     finish(partition, walk)
