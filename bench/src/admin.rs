@@ -16,8 +16,8 @@ const PROBED_AT_ONCE: i32 = 1_000;
 const REQUEST_TIMED_OUT: i16 = 7;
 /// Kafka's controller writes no more records at once.
 pub const CREATED_AT_ONCE: i32 = 5_000;
-/// Not there yet, or not led yet.
-const NOT_YET: [i16; 4] = [3, 5, 6, 9];
+/// Not there yet, not led yet, or without enough replicas in sync yet.
+const NOT_YET: [i16; 5] = [3, 5, 6, 9, 19];
 
 /// Creates a topic and waits until each partition has taken a batch of one record.
 pub fn create(address: &str, topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Result<(), Fault> {

@@ -249,6 +249,7 @@ fn replica(lab: &Lab<'_>) -> Result<Row, Fault> {
     let (segment, local) = ((unit / 8).max(1 << 20).to_string(), unit.to_string());
     let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", &*local), ("segment.bytes", &*segment)];
     replicas::create_on(&address, COLD, &[1], &configs)?;
+    admin::probe(&address, COLD, &[0], 1)?;
     let (mut filled, mut contest) = (0, Contest::new(THALWEG));
     for (share, figure) in SHARES.into_iter().zip([REPLICA_OF_ONE, REPLICA_OF_FIVE, REPLICA_OF_TWENTY]) {
         let wanted = unit * (share + 1);
