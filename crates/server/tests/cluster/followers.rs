@@ -2,7 +2,10 @@
 
 use super::nodes::Cluster;
 use crate::{consume, produce};
-use client::{Admin, Client, NewTopic, Producer, ProducerOptions};
+use client::{Admin, Client, Lane, NewTopic, Producer, ProducerOptions};
+use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::wire::Records;
+use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
 
 const PATIENT: [(&str, &str); 2] = [("replica.fetch.wait.max.ms", "3600000"), ("replica.lag.time.max.ms", "36000000")];
@@ -45,4 +48,25 @@ async fn a_new_leader_is_followed_while_a_fetch_waits_for_its_other_partitions()
     cluster.kill(1).await;
     produce(&producer, "moves", 3..6).await;
     assert_eq!(consume(&client, "moves", 6).await, (0..6).collect::<Vec<_>>());
+}
+
+/// Versions before 10 have no field for the leader. The follower used to close the connection instead of answering.
+#[tokio::test]
+async fn a_follower_refuses_a_produce_of_any_version_and_names_the_leader_where_it_can() {
+    let (_cluster, client, producer) = begin("refuses").await;
+    make(&client, "t", [1, 2, 3]).await;
+    produce(&producer, "t", 0..1).await;
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(&NewRecord::default());
+    let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };
+    let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..Default::default() };
+    let request = ProduceRequest { acks: 1, timeout_ms: 60_000, topic_data: vec![topic], ..Default::default() };
+    let follower = client.channel(Lane::COMMON, 2).await.expect("a connection");
+    for version in 3..=12 {
+        let frame = follower.send(&request, version).await.expect("an answer");
+        let response = frame.decode().expect("a Produce response");
+        let answer = &response.responses[0].partition_responses[0];
+        let leader = if version >= 10 { 1 } else { -1 };
+        assert_eq!((answer.error_code, answer.current_leader.leader_id), (6, leader), "version {version}");
+    }
 }

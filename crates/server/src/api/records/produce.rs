@@ -99,7 +99,7 @@ fn produce(
             if let Err(error) = &outcome {
                 failed = Some(error.refusal.clone());
             }
-            let (answer, wait) = partition_answer(data.index, outcome);
+            let (answer, wait) = partition_answer(data.index, outcome, caller.version());
             if let (Some((partition, awaited, is_queued)), ACKS_ALL) = (wait, request.acks) {
                 pending.push(PendingAck { partition, awaited, is_queued, topic: topic_index, index });
             }
@@ -381,7 +381,11 @@ fn rejected(rejection: record::Rejection, bytes: &[u8], partition: &Partition) -
 
 type Wait = Option<(Arc<Partition>, Awaited, bool)>;
 
-fn partition_answer(index: i32, outcome: Result<Produced, ProduceError>) -> (PartitionProduceResponse<'static>, Wait) {
+fn partition_answer(
+    index: i32,
+    outcome: Result<Produced, ProduceError>,
+    version: i16,
+) -> (PartitionProduceResponse<'static>, Wait) {
     match outcome {
         Ok(Produced { partition, written: Written { appended, awaited, is_queued } }) => {
             let answer = PartitionProduceResponse {
@@ -399,7 +403,7 @@ fn partition_answer(index: i32, outcome: Result<Produced, ProduceError>) -> (Par
                 batch_index_error_message: Some(Cow::Owned(message)),
                 ..BatchIndexAndErrorMessage::default()
             });
-            let (leader_id, leader_epoch) = error.leader.unwrap_or((-1, -1));
+            let (leader_id, leader_epoch) = error.leader.filter(|_| version >= LEADERS_SINCE).unwrap_or((-1, -1));
             let answer = PartitionProduceResponse {
                 index,
                 error_code: error.refusal.code.code(),
