@@ -26,8 +26,8 @@ pub(crate) fn release(all: bool) {
     unsafe { mi_collect(all) }
 }
 
-/// Unmaps the code and constants of the program and of its libraries. Pages that are used again come back from the page
-/// cache.
+/// Unmaps the code and constants of the program and of its libraries. Pages that are used again come back from the
+/// page cache.
 ///
 /// A start runs through megabytes that serving does not need: relocations, the command line, configs and recovery.
 ///

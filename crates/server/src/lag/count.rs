@@ -102,6 +102,7 @@ pub(crate) async fn count(broker: &Arc<Broker>, places: &mut [Place], is_exact: 
                 let offset = place.committed.unwrap_or(NO_COMMIT);
                 let answer = here.entry((place.id, place.partition, offset)).or_insert_with(|| {
                     let partition = broker.partitions.get(place.id, place.partition)?;
+                    // It refuses when the leader has just changed. The place then stays unreachable.
                     leader::answer(&partition, &Question { is_exact, offsets: vec![offset] }).ok()
                 });
                 answer.iter().for_each(|answer| place.take(answer, 0));
