@@ -17,6 +17,8 @@ const GROUPS = 1_000;
 const RECORDS = Number(process.env.RECORDS ?? 20_000_000);
 const SECONDS = Number(process.env.SECONDS ?? 60);
 const TICK_MS = 10;
+/** How often each p99 is taken. Single ones differ by a factor of 5 on a shared host. */
+const TURNS = 21;
 
 const folder = mkdtempSync(join(tmpdir(), "thalweg-console-"));
 const rows = [];
@@ -175,31 +177,54 @@ async function searches() {
   await node.stop();
 }
 
-/** A producer with and without a search that never ends. */
+/** The p99 of a producer that sends 4,000 records a second for a second, in milliseconds. */
+async function p99(node, options) {
+  const child = spawn(program, ["bench", "produce", "other", "-n", "4000", "--rate", "4000", "--size", "100", ...options, "--output", "json", "-b", node.address]);
+  let text = "";
+  child.stdout.on("data", (piece) => (text += piece));
+  await new Promise((done) => child.on("close", done));
+  return JSON.parse(text).latency_ms["99%"];
+}
+
+/** Runs `measure` while one search follows the other. */
+async function whileSearching(node, measure) {
+  let isOver = false;
+  const searching = (async () => {
+    while (!isOver) await search(node, { text: "no record has this" });
+  })();
+  const measured = await measure();
+  isOver = true;
+  await searching;
+  return measured;
+}
+
+/** Runs `measure` beside a process of the lowest priority that only counts: the least that any work can disturb. */
+async function whileCounting(measure) {
+  const child = spawn("nice", ["-n", "19", "sh", "-c", "while :; do :; done"]);
+  const measured = await measure();
+  await new Promise((done) => child.on("exit", done).kill());
+  return measured;
+}
+
+/** Producers alone, beside a search, and beside an empty loop, in turns. */
 async function beside() {
   const node = await start("beside");
   await fill(node);
-  const p99 = async () => {
-    const child = spawn(program, ["bench", "produce", "other", "-n", "20000", "--rate", "4000", "--size", "100", "--linger", "0", "--output", "json", "-b", node.address]);
-    let text = "";
-    child.stdout.on("data", (piece) => (text += piece));
-    await new Promise((done) => child.on("exit", done));
-    return JSON.parse(text).latency_ms["99%"];
-  };
   thalweg(node, "topic", "create", "other");
-  await p99();
-  const [without, within] = [[], []];
-  for (let round = 0; round < 5; round += 1) {
-    without.push(await p99());
-    let isOver = false;
-    const searching = (async () => {
-      while (!isOver) await search(node, { text: "no record has this" });
-    })();
-    within.push(await p99());
-    isOver = true;
-    await searching;
+  const producers = { "with its defaults": [], "that never lingers": ["--linger", "0"] };
+  for (const [name, options] of Object.entries(producers)) {
+    const measure = () => p99(node, options);
+    await measure();
+    const [alone, searching, counting] = [[], [], []];
+    for (let round = 0; round < TURNS; round += 1) {
+      alone.push(await measure());
+      searching.push(await whileSearching(node, measure));
+      counting.push(await whileCounting(measure));
+    }
+    const ratio = (all) => `${(median(all) / median(alone)).toFixed(2)} (${median(all).toFixed(2)} and ${median(alone).toFixed(2)} ms)`;
+    figure(`p99 of a producer ${name} beside a search, of that alone`, ratio(searching), "at most 1.2");
+    figure("the same beside an empty loop of the lowest priority", ratio(counting), "");
   }
-  figure("p99 of a producer beside a search, of that without", `${(median(within) / median(without)).toFixed(2)} (${median(within).toFixed(2)} and ${median(without).toFixed(2)} ms)`, "at most 1.2");
   await node.stop();
 }
 
