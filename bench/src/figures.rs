@@ -101,6 +101,8 @@ pub const P99_BESIDE: Figure = lower("p99 meanwhile", "us");
 pub const P99_BESIDE_FOLLOWER: Figure = lower("p99 beside a bare follower", "us");
 /// The same beside a process that only reads as many bytes and sends them over loopback.
 pub const P99_BESIDE_RELAY: Figure = lower("p99 beside a bare relay", "us");
+/// The rate of that process.
+pub const RATE_OF_RELAY: Figure = higher("rate of a bare relay", "MB/s");
 /// From a producer to a consumer that waits for its records.
 pub const P99_TAILING: Figure = lower("producer to consumer p99", "us");
 /// The same while the node does something large for another client.

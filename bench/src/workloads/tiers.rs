@@ -8,7 +8,7 @@ use super::Entry;
 use crate::admin;
 use crate::connection::Connection;
 use crate::figures::{
-    Contest, MEMORY, Measure, P99, P99_BESIDE, P99_BESIDE_RELAY, P99_TAILING, P99_TAILING_BESIDE, RATE,
+    Contest, MEMORY, Measure, P99, P99_BESIDE, P99_BESIDE_RELAY, P99_TAILING, P99_TAILING_BESIDE, RATE, RATE_OF_RELAY,
     REPLICA_OF_FIVE, REPLICA_OF_ONE, REPLICA_OF_TWENTY, Row,
 };
 use crate::lab::{CEILING, Lab, THALWEG};
@@ -206,7 +206,9 @@ fn read(lab: &Lab<'_>) -> Result<Row, Fault> {
         let memory = usage::memory_mib(on.pid())?;
         let measure = Measure::default().with(RATE, rate).with(P99, usual).with(P99_BESIDE, slow).with(MEMORY, memory);
         evict(&objects)?;
+        let begun = now();
         let (_, mut control) = beside(&on.address, &hot, || relay_store(&objects))?;
+        let measure = measure.with(RATE_OF_RELAY, bytes as f64 / 1e6 / (now() - begun).as_secs_f64());
         let measure = measure.with(P99_BESIDE_RELAY, control[0].quantiles([0.99])[0]);
         evict(&objects)?;
         let usual = tailing_beside(&on.address, &mut written, || read_store(&objects))?;

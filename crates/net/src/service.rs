@@ -10,6 +10,7 @@ use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::task::JoinHandle;
 use tokio::time::Instant;
 
 /// No quota keeps a connection waiting for longer: its client has given up long before.
@@ -23,6 +24,9 @@ pub type Undecided = Pin<Box<dyn Future<Output = Reply>>>;
 
 /// A wait until a range of a file is in memory. It is kept until the range is sent, and then dropped.
 pub type Warming = Pin<Box<dyn Future<Output = ()>>>;
+
+/// A send that another thread may make, see [`Service::aside`].
+pub type HeldSend = Box<dyn FnOnce() -> usize + Send>;
 
 /// Answers frames. One value serves all connections of one loop.
 pub trait Service: 'static {
@@ -48,6 +52,13 @@ pub trait Service: 'static {
     /// is awaited first, so that a cold read never blocks the loop (KAFKA-7504).
     fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<Warming> {
         let _ = (file, position, len);
+        None
+    }
+
+    /// Runs a large send of [`SendFile::held`] bytes on a thread that gives way to the loops. The send never waits,
+    /// and returns how many bytes have left. With `None` it is not run, and the loop sends in slices.
+    fn aside(&self, send: HeldSend) -> Option<JoinHandle<usize>> {
+        drop(send);
         None
     }
 }

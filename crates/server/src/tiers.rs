@@ -44,6 +44,8 @@ pub(crate) struct Tiers {
     reads: OnceLock<Handle>,
     /// `remote.log.reader.max.pending.tasks`.
     reads_max: Arc<Semaphore>,
+    /// Threads that send such records at the same time: one for each core.
+    senders_max: Arc<Semaphore>,
     /// The bytes that `remote.log.manager.fetch.max.bytes.per.second` still allows.
     read_budget: Mutex<Bucket>,
 }
@@ -92,6 +94,7 @@ impl Tiers {
             read_to: watch::Sender::default(),
             reads: OnceLock::new(),
             reads_max: Arc::new(Semaphore::new(reads_max)),
+            senders_max: Arc::new(Semaphore::new(std::thread::available_parallelism().map_or(1, usize::from))),
             read_budget: Mutex::new(Bucket::full(Monotonic(0), Duration::ZERO, 0.0)),
         })))
     }

@@ -7,9 +7,13 @@ use rustix::net::{SendAncillaryBuffer, SendFlags};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
+use std::os::fd::AsFd;
+use std::pin::Pin;
+use std::sync::Arc;
 use std::task::{Context, Poll, ready};
 use tokio::io::Interest;
 use tokio::net::TcpStream;
+use tokio::task::JoinHandle;
 
 /// Buffers gathered into one send.
 const GATHER_MAX: usize = 64;
@@ -19,6 +23,8 @@ const SLICE_BYTES: usize = 1024 * 1024;
 /// As [`SLICE_BYTES`], of bytes in this process's memory. The kernel copies those, which takes several times as long.
 /// Slices of 256 KiB more than double the p99 of other clients, and tiered storage is read no faster with them.
 const HELD_SLICE_BYTES: usize = 32 * 1024;
+/// When so many of these bytes are left after a slice, another thread sends them. Fewer are not worth waking it.
+const ASIDE_BYTES_MIN: usize = 128 * 1024;
 /// File bytes of one copy, for files that sendfile cannot take.
 const COPY_BYTES: usize = 64 * 1024;
 /// File bytes that go to TLS at a time, while its records leave at once: 256 KiB cost a third less CPU than 64 KiB.
@@ -64,6 +70,8 @@ pub(crate) struct Output {
     brought: Option<Warming>,
     /// File bytes that TLS takes next, beyond [`COPY_BYTES`].
     encrypted_more: usize,
+    /// Another thread sends the next bytes, and tells how many. Nothing else may be sent until it has.
+    aside: Option<JoinHandle<usize>>,
 }
 
 impl Output {
@@ -107,6 +115,21 @@ impl Output {
         service: &impl Service,
         cx: &mut Context<'_>,
     ) -> Result<Sent, Option<String>> {
+        if let Some(aside) = &mut self.aside {
+            let Poll::Ready(sent) = Pin::new(aside).poll(cx) else { return Ok(Sent::Nothing) };
+            self.aside = None;
+            match sent {
+                Ok(0) => {}
+                Ok(bytes) => {
+                    self.advance_file(bytes);
+                    count_for_key(transport, bytes)?;
+                    return Ok(Sent::Some { bytes, slice: true });
+                }
+                // The thread has ended before it began to send.
+                Err(error) if error.is_cancelled() => {}
+                Err(error) => return Err(Some(format!("sending a reply failed: {error}"))),
+            }
+        }
         while !self.is_empty() {
             let in_file = self.at_file();
             if in_file && !self.is_file_warm(service, cx) {
@@ -121,8 +144,9 @@ impl Output {
                     let sent = if in_file { self.send_file(stream) } else { self.send_bytes(stream) };
                     if let Ok(bytes) = sent {
                         self.cool_down();
-                        if let Transport::Kernel(tls) = transport {
-                            tls.count(bytes)?;
+                        count_for_key(transport, bytes)?;
+                        if in_file && bytes == HELD_SLICE_BYTES {
+                            self.aside = self.send_aside(transport.socket(), service);
                         }
                     }
                     sent
@@ -146,6 +170,23 @@ impl Output {
             Poll::Ready(Err(_)) => Err(None),
             Poll::Ready(Ok(())) | Poll::Pending => Ok(Sent::Nothing),
         }
+    }
+
+    /// Lets another thread send the next bytes, if this process holds many of them. It sends once, as much as the
+    /// socket takes. The loop sends the slice after that, and so learns of a full socket or a lost peer by itself.
+    fn send_aside(&self, stream: &TcpStream, service: &impl Service) -> Option<JoinHandle<usize>> {
+        let piece = self.is_in_file().then(|| &self.queue[0].files[self.pieces_sent])?;
+        let position = piece.position + self.piece_bytes_sent as u64;
+        let len = piece.file.held(position)?.len().min(piece.len - self.piece_bytes_sent);
+        if len < ASIDE_BYTES_MIN {
+            return None;
+        }
+        // The connection may be closed meanwhile, and its descriptor's number be given to another one.
+        let (socket, file) = (stream.as_fd().try_clone_to_owned().ok()?, Arc::clone(&piece.file));
+        service.aside(Box::new(move || {
+            let bytes = file.held(position).and_then(|bytes| bytes.get(..len)).unwrap_or_default();
+            rustix::net::send(socket, bytes, SendFlags::NOSIGNAL).unwrap_or(0)
+        }))
     }
 
     /// Whether a part of a file is to be sent next.
@@ -343,6 +384,11 @@ enum SendError {
     Peer,
     /// The file failed.
     File(String),
+}
+
+/// Counts sent bytes against the key, where the kernel encrypts.
+fn count_for_key(transport: &mut Transport, bytes: usize) -> Result<(), String> {
+    if let Transport::Kernel(tls) = transport { tls.count(bytes) } else { Ok(()) }
 }
 
 fn ended_early(position: u64, left: usize) -> SendError {

@@ -3,7 +3,7 @@
 use super::*;
 use crate::quotas::{ConnectionQuotas, QuotaLimits};
 use crate::request_memory::RequestMemory;
-use crate::service::{ConnContext, FilePiece, Observer, Outgoing, Reply, SendFile, Warming};
+use crate::service::{ConnContext, FilePiece, HeldSend, Observer, Outgoing, Reply, SendFile, Warming};
 use crate::shutdown::ShutdownTrigger;
 use std::cell::{Cell, RefCell};
 use std::future::Future;
@@ -31,6 +31,9 @@ struct Script {
     header: RefCell<Vec<u8>>,
     warmings: Cell<usize>,
     warming_gate: Option<Rc<Gate>>,
+    /// Sends that were handed over. Each waits for `aside_gate`, and every third is cancelled instead.
+    asides: Cell<usize>,
+    aside_gate: Rc<Gate>,
     /// The name in the certificate of each connection.
     subjects: RefCell<Vec<Option<String>>>,
 }
@@ -101,6 +104,19 @@ impl Service for Script {
         self.warmings.set(self.warmings.get() + 1);
         let gate = Rc::clone(self.warming_gate.as_ref()?);
         Some(Box::pin(gate.pass()))
+    }
+
+    fn aside(&self, send: HeldSend) -> Option<tokio::task::JoinHandle<usize>> {
+        self.asides.set(self.asides.get() + 1);
+        let gate = Rc::clone(&self.aside_gate);
+        let sending = tokio::task::spawn_local(async move {
+            gate.pass().await;
+            send()
+        });
+        if self.asides.get().is_multiple_of(3) {
+            sending.abort();
+        }
+        Some(sending)
     }
 }
 

@@ -77,6 +77,10 @@ impl Service for NodeService {
     fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<Warming> {
         if file.is_in_memory(position, len) { None } else { self.broker.cold_reads.bring(file, position, len) }
     }
+
+    fn aside(&self, send: net::HeldSend) -> Option<tokio::task::JoinHandle<usize>> {
+        self.broker.tiers.as_ref()?.send_aside(send)
+    }
 }
 
 /// Counts the request once it is answered: its API, and when it came.

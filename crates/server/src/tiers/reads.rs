@@ -6,7 +6,7 @@ use crate::partitions::partition::{FoundOffset, Isolation, Partition};
 use crate::request::answer::FileRange;
 use crate::request::timers::Timers;
 use base::{ErrorCode, Monotonic, Offset, Refusal, Timestamp};
-use net::SendFile;
+use net::{HeldSend, SendFile};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
@@ -133,6 +133,17 @@ impl Tiers {
             let read = reading.await;
             drop(permit);
             read
+        }))
+    }
+
+    /// Sends records on one of the threads that read the store. These give way to the loops, so that copying
+    /// megabytes into a socket holds up no hot consumer. `None` when all cores send already.
+    pub(crate) fn send_aside(&self, send: HeldSend) -> Option<JoinHandle<usize>> {
+        let permit = Arc::clone(&self.senders_max).try_acquire_owned().ok()?;
+        Some(self.reads.get()?.spawn_blocking(move || {
+            let sent = send();
+            drop(permit);
+            sent
         }))
     }
 

@@ -34,6 +34,29 @@ impl SendFile for MemFile {
     }
 }
 
+/// Bytes that the process holds, in pieces of 1 MiB, as those of tiered storage.
+#[derive(Debug)]
+struct Held(MemFile);
+
+impl SendFile for Held {
+    fn with_fd(&self, _: &mut dyn FnMut(BorrowedFd<'_>) -> io::Result<usize>) -> Option<io::Result<usize>> {
+        None
+    }
+
+    fn held(&self, position: u64) -> Option<&[u8]> {
+        let (bytes, begin) = (&self.0.0, usize::try_from(position).expect("a small file"));
+        bytes.get(begin..(begin + 1).next_multiple_of(1 << 20).min(bytes.len()))
+    }
+
+    fn read_at(&self, position: u64, buf: &mut [u8]) -> io::Result<usize> {
+        self.0.read_at(position, buf)
+    }
+}
+
+fn held(content: &[u8]) -> Arc<dyn SendFile> {
+    Arc::new(Held(MemFile(content.to_vec())))
+}
+
 /// Header bytes around the ranges, and the ranges.
 type Case = (&'static [usize], &'static [(u64, usize)]);
 
@@ -80,7 +103,8 @@ async fn file_ranges_arrive_where_they_belong() {
     let service = Rc::new(Script::default());
     serving(options(), Rc::clone(&service), async |running: Running| {
         let mut stream = running.connect().await;
-        for file in [os_file(&content), Arc::new(MemFile(content.clone())) as Arc<dyn SendFile>] {
+        service.aside_gate.open();
+        for file in [os_file(&content), Arc::new(MemFile(content.clone())), held(&content)] {
             let cases: [Case; 7] = [
                 (&[10, 0], &[(5, 100)]),
                 (&[10, 20, 5], &[(5, 100), (7, 8000)]),
@@ -102,6 +126,7 @@ async fn file_ranges_arrive_where_they_belong() {
                 );
             }
         }
+        assert!(service.asides.get() > 3, "some sends were handed over, and one of them cancelled");
     })
     .await;
 }
@@ -109,8 +134,10 @@ async fn file_ranges_arrive_where_they_belong() {
 #[tokio::test]
 async fn a_file_that_ends_too_early_closes_the_connection_instead_of_lying() {
     let content = content(400_000);
-    for file in [os_file(&content[..300_000]), Arc::new(MemFile(content[..300_000].to_vec())) as Arc<dyn SendFile>] {
+    let short = &content[..300_000];
+    for file in [os_file(short), Arc::new(MemFile(short.to_vec())), held(short)] {
         let service = Rc::new(Script::default());
+        service.aside_gate.open();
         answer(&service, &[4, 0], &[(file, 0, 400_000)], &content);
         serving(options(), Rc::clone(&service), async |running: Running| {
             let mut stream = running.connect().await;
@@ -141,6 +168,31 @@ async fn kafka_7504_a_cold_slice_waits_for_its_warming_and_stalls_nobody_else() 
         gate.open();
         assert!(read_frame(&mut cold).await.expect("a reply") == expected);
         assert!(service.warmings.get() >= 3, "every slice is asked for");
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_send_that_was_handed_over_holds_up_later_replies_and_no_other_connection() {
+    let content = content(300_000);
+    let service = Rc::new(Script::default());
+    let expected = answer(&service, &[4, 4], &[(held(&content), 0, content.len())], &content);
+    serving(options(), Rc::clone(&service), async |running: Running| {
+        let (mut cold, mut hot) = (running.connect().await, running.connect().await);
+        cold.write_all(&framed(b"f")).await.expect("writes");
+        while service.asides.get() == 0 {
+            tokio::task::yield_now().await;
+        }
+        cold.write_all(&framed(b"e")).await.expect("writes");
+        while service.calls.get() < 2 {
+            tokio::task::yield_now().await;
+        }
+        hot.write_all(&framed(b"e")).await.expect("writes");
+        assert_eq!(read_frame(&mut hot).await.expect("a reply"), b"e");
+        assert_eq!(service.asides.get(), 1, "the connection waits for the first one");
+        service.aside_gate.open();
+        assert!(read_frame(&mut cold).await.expect("a reply") == expected);
+        assert_eq!(read_frame(&mut cold).await.expect("a reply"), b"e");
     })
     .await;
 }
