@@ -7,7 +7,7 @@ use rustix::net::{SendAncillaryBuffer, SendFlags};
 use std::cell::RefCell;
 use std::collections::VecDeque;
 use std::io::{self, IoSlice};
-use std::os::fd::AsFd;
+use std::os::fd::{AsFd, BorrowedFd};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, ready};
@@ -172,7 +172,7 @@ impl Output {
         }
     }
 
-    /// Lets another thread send the next bytes, if this process holds many of them. It sends once, as much as the
+    /// Lets another thread send the next bytes, if this process holds many of them. It sends as much as the
     /// socket takes. The loop sends the slice after that, and so learns of a full socket or a lost peer by itself.
     fn send_aside(&self, stream: &TcpStream, service: &impl Service) -> Option<JoinHandle<usize>> {
         let piece = self.is_in_file().then(|| &self.queue[0].files[self.pieces_sent])?;
@@ -184,8 +184,7 @@ impl Output {
         // The connection may be closed meanwhile, and its descriptor's number be given to another one.
         let (socket, file) = (stream.as_fd().try_clone_to_owned().ok()?, Arc::clone(&piece.file));
         service.aside(Box::new(move || {
-            let bytes = file.held(position).and_then(|bytes| bytes.get(..len)).unwrap_or_default();
-            rustix::net::send(socket, bytes, SendFlags::NOSIGNAL).unwrap_or(0)
+            send_until_full(socket.as_fd(), file.held(position).and_then(|bytes| bytes.get(..len)).unwrap_or_default())
         }))
     }
 
@@ -420,6 +419,21 @@ fn send(stream: &TcpStream, bytes: &[u8], more: SendFlags) -> io::Result<usize> 
     }
     let send = || rustix::net::send(stream, bytes, more | SendFlags::NOSIGNAL).map_err(io::Error::from);
     stream.try_io(Interest::WRITABLE, send)
+}
+
+/// Sends until the socket is full or fails, and returns how many bytes have left. It sends in slices, because one
+/// large send queues megabytes that the kernel then passes on without letting another thread run.
+fn send_until_full(socket: BorrowedFd<'_>, bytes: &[u8]) -> usize {
+    let mut sent = 0;
+    for slice in bytes.chunks(HELD_SLICE_BYTES) {
+        let more = if sent + slice.len() < bytes.len() { SendFlags::MORE } else { SendFlags::empty() };
+        let taken = rustix::net::send(socket, slice, more | SendFlags::NOSIGNAL).unwrap_or(0);
+        sent += taken;
+        if taken < slice.len() {
+            break;
+        }
+    }
+    sent
 }
 
 fn is_warm(outgoing: &Outgoing, service: &impl Service) -> bool {
