@@ -421,8 +421,8 @@ fn send(stream: &TcpStream, bytes: &[u8], more: SendFlags) -> io::Result<usize> 
     stream.try_io(Interest::WRITABLE, send)
 }
 
-/// Sends until the socket is full or fails, and returns how many bytes have left. It sends in slices, because one
-/// large send queues megabytes that the kernel then passes on without letting another thread run.
+/// Sends until the socket is full or fails, and returns how many bytes have left. Between two slices the socket
+/// is free to take the peer's acknowledgements.
 fn send_until_full(socket: BorrowedFd<'_>, bytes: &[u8]) -> usize {
     let mut sent = 0;
     for slice in bytes.chunks(HELD_SLICE_BYTES) {
