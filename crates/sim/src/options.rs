@@ -106,6 +106,11 @@ impl Options {
         self.nodes > 1 && self.seed % 3 == 2
     }
 
+    /// Whether producers may speak a version that names topics: with one node, and in a quarter of the clusters.
+    pub(crate) fn has_old_producers(&self) -> bool {
+        self.nodes == 1 || self.seed.is_multiple_of(4)
+    }
+
     /// Whether disks are replaced by empty ones: in half of the founded clusters. In the other half an operator takes
     /// voters out. Both together can leave a quorum without its majority for good.
     pub(crate) fn has_wipes(&self) -> bool {

@@ -145,7 +145,7 @@ fn clients(options: &Options) -> Vec<Box<dyn Client>> {
     let rng = |number: usize| numbered(options.seed, Subject::Client, number as u64);
     let mut all: Vec<Box<dyn Client>> = vec![Box::new(Admin::new(rng(0)))];
     for number in 1..4 {
-        all.push(Box::new(Producer::new(number, options.nodes > 1, rng(number))));
+        all.push(Box::new(Producer::new(number, options, rng(number))));
     }
     for number in 4..6 {
         all.push(Box::new(Consumer::new(number, rng(number))));

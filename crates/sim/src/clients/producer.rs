@@ -3,6 +3,7 @@
 
 use super::{Client, Cx, STATIC_TOPICS, Wire, decode, pick};
 use crate::model::Key;
+use crate::options::Options;
 use base::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng};
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -60,9 +61,10 @@ pub(crate) struct Producer {
 
 impl Producer {
     /// In a cluster its batches are always confirmed by all replicas: others may go with their leader.
-    pub(crate) fn new(number: usize, is_cluster: bool, mut rng: SeededRng) -> Producer {
+    pub(crate) fn new(number: usize, options: &Options, mut rng: SeededRng) -> Producer {
+        let is_cluster = options.nodes > 1;
         let idempotent = rng.below(3) != 0;
-        let version = if is_cluster { VERSIONS[0] } else { VERSIONS[rng.below(2) as usize] };
+        let version = if options.has_old_producers() { VERSIONS[rng.below(2) as usize] } else { VERSIONS[0] };
         let acks = match rng.below(8) {
             _ if is_cluster => -1,
             0 if !idempotent => 0,

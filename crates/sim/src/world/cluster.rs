@@ -52,8 +52,10 @@ impl Target {
         Ok(match ApiKey::from_code(header.key) {
             Some(ApiKey::Produce) => {
                 let request = ProduceRequest::decode(reader, version)?;
-                let topic = request.topic_data.first();
-                topic.map_or(Target::Any, |topic| Target::Leader(topic.topic_id, topic.partition_data[0].index))
+                request.topic_data.first().map_or(Target::Any, |topic| match topic.partition_data[0].index {
+                    index if topic.name.is_empty() => Target::Leader(topic.topic_id, index),
+                    index => Target::LeaderOf(topic.name.to_string(), index),
+                })
             }
             Some(ApiKey::Fetch) => {
                 let request = FetchRequest::decode(reader, version)?;
