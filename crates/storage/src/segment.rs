@@ -42,14 +42,21 @@ pub(crate) struct Located {
     pub(crate) header: BatchHeader,
 }
 
+/// The last batches of a segment, which its file lacks yet.
+#[derive(Debug, Default)]
+struct Unwritten {
+    bytes: Vec<u8>,
+    /// The error of their write, which is not tried again (R25).
+    failure: Option<DiskError>,
+}
+
 #[derive(Debug)]
 pub(crate) struct Segment {
     pub(crate) base: Offset,
     /// Bytes of whole batches in the `.log` file, and in `unwritten`.
     pub(crate) size: u64,
-    /// The last batches, which the file lacks yet. Every use of the file writes them first.
-    #[expect(clippy::box_collection, reason = "few segments have any, and the rest keeps room for a pointer only")]
-    unwritten: Option<Box<Vec<u8>>>,
+    /// Every use of the file writes these first. Few segments have any, so the rest keep room for a pointer only.
+    unwritten: Option<Box<Unwritten>>,
     pub(crate) offsets: Index<OffsetEntry>,
     pub(crate) times: Index<TimeEntry>,
     bytes_since_index: u64,
@@ -112,21 +119,26 @@ impl Segment {
         self.descriptor(disk, folder)
     }
 
-    /// Writes the buffered batches to the file. After an error they stay, so that no commit passes them by.
+    /// Writes the buffered batches to the file. Once that has failed, every later call returns the same error. So a
+    /// failure that a read has met also fails the next commit, which takes the log dir offline.
     pub(crate) fn write_out(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<(), DiskError> {
-        if self.unwritten.is_none() {
-            return Ok(());
+        let Some(unwritten) = &self.unwritten else { return Ok(()) };
+        if let Some(failure) = &unwritten.failure {
+            return Err(failure.clone());
         }
         let file = self.descriptor(disk, folder)?;
         let bytes = self.unwritten();
         let written = file.write_all_at(&[bytes], self.size - bytes.len() as u64);
-        written.map_err(DiskError::at("append to", || folder.file(self.base, "log")))?;
-        self.unwritten = None;
-        Ok(())
+        let written = written.map_err(DiskError::at("append to", || folder.file(self.base, "log")));
+        match &written {
+            Ok(()) => self.unwritten = None,
+            Err(error) => self.unwritten.get_or_insert_default().failure = Some(error.clone()),
+        }
+        written
     }
 
     fn unwritten(&self) -> &[u8] {
-        self.unwritten.as_deref().map_or(&[], Vec::as_slice)
+        self.unwritten.as_deref().map_or(&[], |unwritten| &unwritten.bytes)
     }
 
     fn descriptor(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<Arc<dyn DiskFile>, DiskError> {
@@ -210,7 +222,7 @@ impl Segment {
         self.appended_from = self.appended_from.min(self.size);
         if is_buffered {
             let unwritten = self.unwritten.get_or_insert_default();
-            bytes.iter().for_each(|piece| unwritten.extend_from_slice(piece));
+            bytes.iter().for_each(|piece| unwritten.bytes.extend_from_slice(piece));
         } else {
             let written = self.descriptor(disk, folder)?.write_all_at(bytes, self.size);
             written.map_err(DiskError::at("append to", || folder.file(self.base, "log")))?;

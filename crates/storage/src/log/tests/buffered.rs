@@ -58,6 +58,20 @@ fn r25_there_is_no_ticket_for_a_buffer_that_cannot_be_written() {
     assert!(log.ticket().is_err());
 }
 
+/// The disk works again after the failed write. Another try would hide that it has failed.
+#[test]
+fn r25_a_write_of_the_buffer_that_failed_in_a_read_fails_the_next_commit() {
+    let disk = FaultyMemDisk::new(1);
+    let mut log = new_log(&disk);
+    buffer(&mut log, 5);
+    disk.fail_after(Some(0));
+    assert!(log.read(Offset::ZERO, log.log_end(), 1 << 20, true).is_err());
+    disk.fail_after(None);
+    let before = disk.operations();
+    assert_eq!(log.ticket().unwrap_err().action, "append to");
+    assert_eq!(disk.operations(), before);
+}
+
 /// A file that notes what it is asked to write back and to drop, and fails at the position `fails_at`.
 #[derive(Debug)]
 struct Watched {
