@@ -7,13 +7,21 @@
 //! So after a commit the leader holds new records back until as many requests wait as did before it. That pays only
 //! if they come within about two rounds. When they do not, the leader stops gathering for a number of rounds that
 //! grows with each miss. A hold changes when a round begins, and nothing about what a commit requires.
+//!
+//! A producer with a deep pipeline needs longer than two rounds to send it again. It is recognised by a commit that
+//! answers many requests while hardly any new ones have come, and gets more time.
 
 use base::Monotonic;
 use std::time::Duration;
 
 /// A hold may last as long as this many rounds. One round after such a hold is about as fast as two that overlap with
 /// the arrival of their requests, and costs half the syncs.
-const ROUNDS_MAX: u32 = 2;
+const ROUNDS: u32 = 2;
+/// The same for a deep pipeline.
+const DEEP_ROUNDS: u32 = 8;
+/// A pipeline is deep if a commit answers this many requests for each one that it leaves, and for one more. Requests
+/// that come without regard to answers reach about [`ROUNDS`].
+const DEEP_ANSWERED: usize = 12;
 /// The longest time that records are held back, however long a round takes.
 const HOLD_MAX: Duration = Duration::from_millis(5);
 /// A miss multiplies the pause by this and a hit halves it, so gathering goes on while three in four are hits.
@@ -50,9 +58,9 @@ impl Gathering {
         self.round_began = now;
     }
 
-    /// A commit has answered requests. `waited` of them waited before it, answered or not. If a hold begins, returns
-    /// when its time is over: [`Gathering::release`] has to be called then.
-    pub fn on_commit(&mut self, now: Monotonic, waited: usize) -> Option<Monotonic> {
+    /// A commit has answered requests. `waited` of them waited before it, and `left` of those still do. If a hold
+    /// begins, returns when its time is over: [`Gathering::release`] has to be called then.
+    pub fn on_commit(&mut self, now: Monotonic, waited: usize, left: usize) -> Option<Monotonic> {
         if self.hold.is_some() {
             return None;
         }
@@ -60,7 +68,8 @@ impl Gathering {
         if self.paused > 0 {
             self.paused -= 1;
         } else if waited > 1 {
-            self.hold = Some(Hold { requests: waited, until: now.plus((round * ROUNDS_MAX).min(HOLD_MAX)) });
+            let rounds = if waited >= left + DEEP_ANSWERED * (left + 1) { DEEP_ROUNDS } else { ROUNDS };
+            self.hold = Some(Hold { requests: waited, until: now.plus((round * rounds).min(HOLD_MAX)) });
         }
         self.hold.map(|hold| hold.until)
     }
@@ -73,7 +82,8 @@ impl Gathering {
             self.pause = (self.pause / 2).max(1);
         } else {
             self.paused = self.pause;
-            self.pause = PAUSE_MAX.min(self.pause * PAUSE_GROWTH);
+            // A hold during which no request came has delayed none.
+            self.pause = PAUSE_MAX.min(self.pause * if waiting == 0 { 1 } else { PAUSE_GROWTH });
         }
         true
     }

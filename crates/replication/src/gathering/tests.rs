@@ -10,26 +10,48 @@ fn at(micros: u64) -> Monotonic {
 #[test]
 fn a_hold_ends_when_as_many_requests_wait_as_before_the_commit() {
     let mut gathering = Gathering::new(at(0));
-    assert_eq!(gathering.on_commit(at(ROUND_US), 5), Some(at(3 * ROUND_US)));
+    assert_eq!(gathering.on_commit(at(ROUND_US), 5, 0), Some(at(3 * ROUND_US)));
     assert!(!gathering.release(at(ROUND_US + 100), 4) && gathering.holds());
-    assert_eq!(gathering.on_commit(at(ROUND_US + 150), 4), None, "a commit within a hold does not lengthen it");
+    assert_eq!(gathering.on_commit(at(ROUND_US + 150), 4, 0), None, "a commit within a hold does not lengthen it");
     assert!(gathering.release(at(ROUND_US + 200), 5) && !gathering.holds());
-    assert_eq!(gathering.on_commit(at(2 * ROUND_US + 200), 5), Some(at(4 * ROUND_US + 200)));
+    assert_eq!(gathering.on_commit(at(2 * ROUND_US + 200), 5, 0), Some(at(4 * ROUND_US + 200)));
 }
 
 #[test]
 fn a_producer_with_one_request_at_a_time_is_never_held() {
     let mut gathering = Gathering::new(at(0));
-    assert!((1..100).all(|round| gathering.on_commit(at(round * ROUND_US), 1).is_none()));
+    assert!((1..100).all(|round| gathering.on_commit(at(round * ROUND_US), 1, 0).is_none()));
 }
 
 #[test]
 fn a_hold_is_bounded_and_a_rest_is_no_round() {
     let mut slow = Gathering::new(at(0));
-    assert_eq!(slow.on_commit(at(1_000_000), 2), Some(at(1_000_000).plus(HOLD_MAX)));
+    assert_eq!(slow.on_commit(at(1_000_000), 2, 0), Some(at(1_000_000).plus(HOLD_MAX)));
     let mut rested = Gathering::new(at(0));
     rested.on_first_request(at(1_000_000));
-    assert_eq!(rested.on_commit(at(1_000_100), 2), Some(at(1_000_300)));
+    assert_eq!(rested.on_commit(at(1_000_100), 2, 0), Some(at(1_000_300)));
+}
+
+/// With two rounds for every producer, one with 64 requests in flight was never gathered: its first request had a sync
+/// of its own, and the other 63 the next.
+#[test]
+fn a_deep_pipeline_gets_more_time_unless_requests_go_on_coming_during_its_round() {
+    let hold = |waited, left| Gathering::new(at(0)).on_commit(at(100), waited, left);
+    assert_eq!([hold(64, 0), hold(64, 1)], [Some(at(900)); 2]);
+    assert_eq!([hold(64, 8), hold(5, 0)], [Some(at(300)); 2]);
+}
+
+#[test]
+fn only_a_miss_that_has_delayed_a_request_lengthens_the_next_pause() {
+    let holds_in_twenty_rounds = |waiting| {
+        let mut gathering = Gathering::new(at(0));
+        let misses = |round: &u64| {
+            let until = gathering.on_commit(at(round * 10 * ROUND_US), 5, 0);
+            until.is_some_and(|until| gathering.release(until, waiting))
+        };
+        (1..=20).filter(misses).count()
+    };
+    assert_eq!([0, 1].map(holds_in_twenty_rounds), [10, 3]);
 }
 
 /// Requests come at random times, `per_round` on average, whatever is answered. Returns the rounds and the holds.
@@ -40,7 +62,7 @@ fn open_load(per_round: u64) -> (u64, u64) {
     for _ in 0..rounds {
         let later: usize = (0..100).map(|_| comes()).sum();
         now += ROUND_US;
-        holds += u64::from(gathering.on_commit(at(now), waiting + later).is_some());
+        holds += u64::from(gathering.on_commit(at(now), waiting + later, later).is_some());
         waiting = later;
         while gathering.holds() {
             (now, waiting) = (now + ROUND_US / 100, waiting + comes());

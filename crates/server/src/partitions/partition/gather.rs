@@ -38,7 +38,7 @@ impl Partition {
         match &mut state.gathering {
             None => state.gathering = Some(Box::new(Gathering::new(now))),
             Some(gathering) => {
-                if let Some(until) = gathering.on_commit(now, waited) {
+                if let Some(until) = gathering.on_commit(now, waited, state.commits.len()) {
                     self.home.load().committer.remind(until, Arc::clone(self) as Arc<dyn Commit>);
                 }
             }
@@ -48,7 +48,8 @@ impl Partition {
     /// Ends a hold whose time was over `at`.
     pub(super) fn end_gathering(self: &Arc<Self>, at: Monotonic) {
         let mut state = self.lock();
-        if !state.gathering.as_mut().is_some_and(|gathering| gathering.release(at, 0)) {
+        let waiting = state.commits.len();
+        if !state.gathering.as_mut().is_some_and(|gathering| gathering.release(at, waiting)) {
             return;
         }
         let (followers, enqueue) = (state.followers(), state.queue(Queued::Now));
