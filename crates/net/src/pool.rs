@@ -13,6 +13,9 @@ const POOL_BYTES_MAX: usize = 4 * 1024 * 1024;
 
 /// Where a reader's buffers come from and go to.
 pub(crate) trait Pool {
+    /// Whether frames leave their reader in the buffer that they were received in.
+    const GIVES_BUFFERS_AWAY: bool = false;
+
     /// An empty buffer with some room: [`BUFFER_BYTES`], or more where more is wanted and a larger one lies idle.
     fn take(&self, wanted: usize) -> Vec<u8>;
     /// Takes a buffer back; its content is forgotten.
@@ -24,6 +27,8 @@ pub(crate) trait Pool {
 pub(crate) struct NoPool;
 
 impl Pool for NoPool {
+    const GIVES_BUFFERS_AWAY: bool = true;
+
     fn take(&self, _: usize) -> Vec<u8> {
         Vec::with_capacity(BUFFER_BYTES)
     }

@@ -1,5 +1,7 @@
 //! The receiving half: a buffer that grows only with bytes received, and the frames in it.
 //!
+//! Only a response that this side has asked for gets some room in advance.
+//!
 //! The buffer's bytes beyond [`BUFFER_BYTES`] are the connection's [`Share`] of the node's memory for requests.
 
 use crate::pool::{BUFFER_BYTES, Pool};
@@ -31,6 +33,8 @@ const HELD_BYTES_PER_SECOND_MIN: u64 = 256 * 1024;
 pub(crate) const HELD_GRACE: Duration = Duration::from_secs(5);
 /// A buffer this large is not kept for a few bytes that stand in it.
 const SPARSE_BUFFER_BYTES: usize = 1024 * 1024;
+/// The size of a response is believed up to this many bytes, which get their room at once.
+const RESPONSE_BYTES_BELIEVED: usize = 2 * 1024 * 1024;
 
 /// The result of a read.
 #[derive(Debug, PartialEq, Eq)]
@@ -245,6 +249,9 @@ impl<P: Pool> Input<P> {
     /// Makes room for the next read and says how much of it to use; None when the memory for it is not to be had. The
     /// buffer stays within twice the bytes received (or [`BUFFER_BYTES`]), whatever size the frame claims (S01, S03).
     fn make_room(&mut self, cx: &Context<'_>) -> io::Result<Option<usize>> {
+        if P::GIVES_BUFFERS_AWAY {
+            return self.make_room_for_one_frame().map(Some);
+        }
         let held = self.buffer.len() - self.start;
         if held == 0 {
             let wanted = self.last_frame_bytes.clamp(self.read_bytes, READ_BYTES_MAX);
@@ -275,6 +282,20 @@ impl<P: Pool> Input<P> {
         }
         let there = self.buffer.capacity() - self.buffer.len();
         Ok((there > 0).then(|| room.min(there)))
+    }
+
+    /// Makes room so that a large frame ends up alone in its buffer, which [`Input::take_frame`] then gives away. The
+    /// first read is short and brings the size. So only its bytes are moved when the buffer grows.
+    fn make_room_for_one_frame(&mut self) -> io::Result<usize> {
+        self.buffer.drain(..std::mem::take(&mut self.start));
+        let held = self.buffer.len();
+        let frame = SIZE_BYTES + self.first_size().map_err(io::Error::other)?.unwrap_or(0);
+        let wanted = frame.clamp(BUFFER_BYTES, RESPONSE_BYTES_BELIEVED.max(2 * held));
+        if self.buffer.capacity() < wanted.min(RESPONSE_BYTES_BELIEVED) || self.buffer.capacity() == held {
+            // One byte more: a read that does not fill its room tells the runtime that the socket is empty.
+            self.buffer.reserve_exact(wanted + 1 - held);
+        }
+        Ok((wanted + 1).min(self.buffer.capacity()) - held)
     }
 
     /// A buffer from the pool; a large one only when it may be had.

@@ -40,6 +40,37 @@ async fn s01_s03_memory_grows_only_with_bytes_received() {
     }
 }
 
+/// Receives a response of `size` bytes, which is sent in pieces. Returns the sizes that its buffer has had.
+async fn response(size: usize) -> Vec<usize> {
+    let (mut near, mut far) = pair().await;
+    let mut input = Input::new(crate::pool::NoPool, Share::default(), 100 << 20);
+    let sent = [&i32::try_from(size).expect("small").to_be_bytes(), &vec![7; size][..]].concat();
+    let (mut received, mut capacities) = (0, Vec::new());
+    for piece in sent.chunks(10_000) {
+        near.write_all(piece).await.expect("writes");
+        let until = received + piece.len();
+        while received < until {
+            match std::future::poll_fn(|cx| Poll::Ready(input.receive(&mut far, cx))).await.expect("reads") {
+                Received::Bytes(bytes) => received += bytes,
+                _ => tokio::task::yield_now().await,
+            }
+            capacities.extend(Some(input.buffer.capacity()).filter(|capacity| *capacity > 0));
+        }
+    }
+    capacities.dedup();
+    let frame = input.next_frame().expect("valid").expect("complete");
+    let taken = input.take_frame(frame);
+    assert!(taken == sent && input.buffer.capacity() == 0, "it leaves in its buffer");
+    capacities
+}
+
+#[tokio::test]
+async fn s01_a_response_gets_its_room_at_once_as_far_as_its_size_is_believed() {
+    assert_eq!(response(300_000).await, [BUFFER_BYTES + 1, 300_005]);
+    let believed = RESPONSE_BYTES_BELIEVED + 1;
+    assert_eq!(response(5_000_000).await, [BUFFER_BYTES + 1, believed, 2 * believed + 1, 5_000_005]);
+}
+
 #[tokio::test]
 async fn s13_an_idle_connection_holds_no_buffer() {
     let (mut near, mut far) = pair().await;
