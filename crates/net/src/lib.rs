@@ -31,7 +31,7 @@ pub use client_security::{ClientSecurity, ConfigValues, UserLogin, random_text};
 pub use https::{Form, ask_over_https};
 pub use listener::{Acceptor, ConnectionLoop, Listener};
 pub use options::ListenerOptions;
-pub use peers::{Address, Answered, Gone, Outbound, PeerError, Peers, SocketPeers, Watch};
+pub use peers::{Address, Answered, Asked, Gone, Outbound, PeerError, Peers, SocketPeers, Watch};
 pub use quotas::{ConnectionQuotas, QuotaLimits};
 pub use reply_memory::ReplyMemory;
 pub use request_memory::RequestMemory;

@@ -11,6 +11,7 @@ use protocol::wire::{Decode, Encode, EncodeError, Reader, Request, Writer};
 use protocol::{ApiKey, frame};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::marker::PhantomData;
 use std::sync::{Arc, OnceLock};
 use tokio::io::AsyncReadExt;
 use tokio::net::TcpStream;
@@ -129,14 +130,48 @@ impl dyn Peers {
         timeout: Duration,
         see: impl FnOnce(R::Response<'_>) -> T,
     ) -> Result<T, PeerError> {
-        let broken = |error: &dyn fmt::Display| PeerError::Broken(error.to_string());
-        let outbound = Outbound::new(request, version, timeout).map_err(|error| broken(&error))?;
+        self.begin(to, request, version, timeout)?.response(see).await
+    }
+
+    /// Sends a request now, for a caller who has something else to wait for before it takes the response.
+    ///
+    /// # Errors
+    /// When the request cannot be written in this version.
+    pub fn begin<R: Request + Encode>(
+        &self,
+        to: &Address,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<Asked<R>, PeerError> {
+        let outbound = Outbound::new(request, version, timeout).map_err(broken)?;
         let (answered, answer) = oneshot::channel();
         self.ask(to, outbound, Box::new(|outcome| drop(answered.send(outcome))));
-        let body = answer.await.map_err(|_| PeerError::Broken("the node stops".to_owned()))??;
-        let response = R::Response::decode(&mut Reader::new(&body), version).map_err(|error| broken(&error))?;
-        Ok(see(response))
+        Ok(Asked { answer, version, request: PhantomData })
     }
+}
+
+/// A request of the type `R` that was sent.
+#[derive(Debug)]
+pub struct Asked<R> {
+    answer: oneshot::Receiver<Result<ResponseBody, PeerError>>,
+    version: i16,
+    request: PhantomData<fn(R)>,
+}
+
+impl<R: Request> Asked<R> {
+    /// Hands the decoded response to `see`.
+    ///
+    /// # Errors
+    /// See [`PeerError`].
+    pub async fn response<T>(self, see: impl FnOnce(R::Response<'_>) -> T) -> Result<T, PeerError> {
+        let body = self.answer.await.map_err(|_| broken("the node stops"))??;
+        Ok(see(R::Response::decode(&mut Reader::new(&body), self.version).map_err(broken)?))
+    }
+}
+
+fn broken(why: impl fmt::Display) -> PeerError {
+    PeerError::Broken(why.to_string())
 }
 
 struct Command {

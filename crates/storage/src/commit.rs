@@ -20,6 +20,8 @@ const SYNCS_MAX: usize = 8;
 const BYTES_PER_FILE_MAX: u64 = 256 << 10;
 /// Bytes that no request waits for are written back in slices of this size. Smaller ones leave the device idle.
 const WRITE_BACK_BYTES: u64 = 256 << 10;
+/// A write-back follows a growing file this far, so that its round ends.
+const GROWTH_BYTES_MAX: u64 = 16 << 20;
 
 /// How a round was made durable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -109,7 +111,7 @@ fn sync_each<'a>(disk: &dyn Disk, root: &Path, tickets: impl Iterator<Item = &'a
         for write in &ticket.writes {
             if let Some(file) = write.file(disk, root, ticket.key.as_ref())? {
                 if ticket.gives_way {
-                    write_back(file.as_ref(), write.from, write.to)
+                    write_back_growing(file.as_ref(), write.from, write.to)
                         .map_err(DiskError::on("write a file back in", root))?;
                 }
                 file.sync_data().map_err(DiskError::on("sync a file in", root))?;
@@ -119,14 +121,37 @@ fn sync_each<'a>(disk: &dyn Disk, root: &Path, tickets: impl Iterator<Item = &'a
     Ok(())
 }
 
-/// Sends the bytes to the device a slice at a time, so that the syncs of others wait for one slice at most.
-pub(crate) fn write_back(file: &dyn DiskFile, mut from: u64, end: u64) -> std::io::Result<()> {
+/// As [`write_back`], with the next slice under way, so that the device does not idle between two. It goes on with the
+/// bytes that are appended meanwhile: the sync that follows would write those in one piece.
+fn write_back_growing(file: &dyn DiskFile, mut from: u64, mut end: u64) -> std::io::Result<()> {
+    let end_max = end + GROWTH_BYTES_MAX;
+    file.begin_write_back(from, end_of_slice(from, end) - from)?;
     while from < end {
-        let to = (from + 1).next_multiple_of(WRITE_BACK_BYTES).min(end);
+        let to = end_of_slice(from, end);
+        if to == end {
+            end = file.len()?.min(end_max);
+        }
+        if to < end {
+            file.begin_write_back(to, end_of_slice(to, end) - to)?;
+        }
         file.write_back(from, to - from)?;
         from = to;
     }
     Ok(())
+}
+
+/// Sends the bytes to the device a slice at a time, so that the syncs of others wait for one slice at most.
+pub(crate) fn write_back(file: &dyn DiskFile, mut from: u64, end: u64) -> std::io::Result<()> {
+    while from < end {
+        let to = end_of_slice(from, end);
+        file.write_back(from, to - from)?;
+        from = to;
+    }
+    Ok(())
+}
+
+fn end_of_slice(from: u64, end: u64) -> u64 {
+    (from + 1).next_multiple_of(WRITE_BACK_BYTES).min(end)
 }
 
 fn sync_filesystem(disk: &dyn Disk, root: &Path) -> Result<Committed, DiskError> {

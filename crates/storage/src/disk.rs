@@ -106,6 +106,14 @@ pub trait DiskFile: Send + Sync + Debug {
         let _ = (position, len);
         Ok(())
     }
+    /// As [`DiskFile::write_back`], but does not wait for the device.
+    ///
+    /// # Errors
+    /// As [`DiskFile::write_back`].
+    fn begin_write_back(&self, position: u64, len: u64) -> io::Result<()> {
+        let _ = (position, len);
+        Ok(())
+    }
     /// Says that a range will not be read again soon, so that it need not push other pages out of memory. A hint,
     /// without effect where the system knows none.
     fn drop_behind(&self, position: u64, len: usize) {

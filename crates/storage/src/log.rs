@@ -357,8 +357,12 @@ impl Log {
         header: &BatchHeader,
         write: Write,
     ) -> Result<(), AppendError> {
-        let written = self.write_or_fail(now, bytes, header, write);
-        written.map_err(|error| {
+        self.or_offline(|log| log.write_or_fail(now, bytes, header, write))
+    }
+
+    /// Runs a step of an append. Its error takes the log offline.
+    fn or_offline<T>(&mut self, step: impl FnOnce(&mut Log) -> Result<T, DiskError>) -> Result<T, AppendError> {
+        step(self).map_err(|error| {
             self.fail(error.clone());
             AppendError::Offline(error)
         })

@@ -33,6 +33,9 @@ pub(crate) enum Write {
     Through,
     /// At the latest when the file is read or synced next, in one write with those that follow.
     Buffered,
+    /// With [`Segment::write_last`], or never after [`Segment::fail`]. The caller has to call one of the two before
+    /// any other use of the file.
+    ByCaller,
 }
 
 /// A batch's place in a segment.
@@ -132,9 +135,14 @@ impl Segment {
         let written = written.map_err(DiskError::at("append to", || folder.file(self.base, "log")));
         match &written {
             Ok(()) => self.unwritten = None,
-            Err(error) => self.unwritten.get_or_insert_default().failure = Some(error.clone()),
+            Err(error) => self.fail(error.clone()),
         }
         written
+    }
+
+    /// Its last batches have not reached the file. Every later use of the file returns `error`.
+    pub(crate) fn fail(&mut self, error: DiskError) {
+        self.unwritten.get_or_insert_default().failure = Some(error);
     }
 
     fn unwritten(&self) -> &[u8] {
@@ -223,13 +231,19 @@ impl Segment {
         if is_buffered {
             let unwritten = self.unwritten.get_or_insert_default();
             bytes.iter().for_each(|piece| unwritten.bytes.extend_from_slice(piece));
-        } else {
+        } else if write != Write::ByCaller {
             let written = self.descriptor(disk, folder)?.write_all_at(bytes, self.size);
             written.map_err(DiskError::at("append to", || folder.file(self.base, "log")))?;
         }
         self.note(disk, folder, header, self.size, index_interval)?;
         self.size += header.size as u64;
         Ok(())
+    }
+
+    /// Writes the batches that were appended with [`Write::ByCaller`]. `bytes` are all of them.
+    pub(crate) fn write_last(&mut self, disk: &dyn Disk, folder: &Folder, bytes: &[u8]) -> Result<(), DiskError> {
+        let written = self.descriptor(disk, folder)?.write_all_at(&[bytes], self.size - bytes.len() as u64);
+        written.map_err(DiskError::at("append to", || folder.file(self.base, "log")))
     }
 
     /// When the segment's first append of this process was: `now`, if it is this one.

@@ -2,14 +2,15 @@
 //!
 //! Under fsync a follower asks for what follows the records that are on its disk, so that the leader may count on them.
 //! So each round ends with one commit for all that it has brought. A follower that catches up leaves that commit to
-//! the background until it has reached the leader's high watermark.
+//! the background, and waits for it only after every few megabytes. Without that bound the rounds of its log dir would
+//! grow for as long as the network is faster than the disk.
 //!
 //! A fetch may wait at the leader for `replica.fetch.wait.max.ms`. When there is another partition to copy meanwhile,
 //! the copier ends that wait with a nudge (`crates/server/src/api/records/fetch/followers.rs`).
 
 mod truncate;
 
-use super::durable::Commits;
+use super::durable::{self, Commits, Syncs};
 use super::{Key, Side, address_of};
 use crate::broker::Broker;
 use crate::partitions::partition::{Copied, Partition};
@@ -38,6 +39,8 @@ const PAUSE: Duration = Duration::from_millis(50);
 const FIRST_PAUSE: Duration = Duration::from_millis(4);
 /// A throttle may be lifted meanwhile, so the copier looks again after this time.
 const THROTTLED_MAX: Duration = Duration::from_secs(1);
+/// A follower that catches up waits for its disk after this many bytes.
+const AHEAD_BYTES_MAX: usize = 3 << 20;
 
 /// The partitions to be copied from a leader, as they change.
 #[derive(Default)]
@@ -113,12 +116,14 @@ pub(super) struct Copier {
     /// Those that the session still has and that are not copied.
     forgotten: BTreeSet<Key>,
     session: (i32, i32),
+    /// Bytes appended since it last waited for the commits in the background.
+    ahead_bytes: usize,
 }
 
 impl Copier {
     pub(super) fn new(broker: Arc<Broker>, leader: NodeId, line: Arc<Line>, commits: Rc<Commits>) -> Self {
         let (followed, changed, forgotten) = Default::default();
-        Self { broker, leader, line, commits, followed, changed, forgotten, session: (0, 0) }
+        Self { broker, leader, line, commits, followed, changed, forgotten, session: (0, 0), ahead_bytes: 0 }
     }
 
     pub(super) async fn run(mut self) {
@@ -162,6 +167,15 @@ impl Copier {
         let behind: Vec<Arc<Partition>> = partitions.filter(is_behind).cloned().collect();
         if !behind.is_empty() {
             self.commits.wait(&self.broker, self.leader, &behind).await;
+        }
+    }
+
+    /// Waits until the partitions that catch up have their records on disk. The next fetch is under way.
+    async fn finish_background_commits(&self, wanted: &[(Key, Copied)]) {
+        let partitions = wanted.iter().filter_map(|(key, _)| Some(&self.followed.get(key)?.partition));
+        let unsynced: Vec<Arc<Partition>> = partitions.filter(|partition| partition.awaits_sync()).cloned().collect();
+        if !unsynced.is_empty() {
+            durable::wait(&self.broker, &unsynced, Syncs::ByCommitters).await;
         }
     }
 
@@ -213,11 +227,16 @@ impl Copier {
         let request = self.request(wanted);
         let waits = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs())) + PATIENCE;
         let (peers, line) = (Arc::clone(&self.broker.replicas.peers), Arc::clone(&self.line));
+        let Ok(asked) = peers.begin(&address, &request, FETCH_VERSION, waits) else { return false };
+        if self.ahead_bytes > AHEAD_BYTES_MAX {
+            self.finish_background_commits(wanted).await;
+            self.ahead_bytes = 0;
+        }
         let has_more = line.wait(self.end_of_pause());
         let mut outcomes = Vec::new();
         let answered = {
             let take = |response: FetchResponse<'_>| self.take(&response, &mut outcomes);
-            let mut answer = std::pin::pin!(peers.exchange(&address, &request, FETCH_VERSION, waits, take));
+            let mut answer = std::pin::pin!(asked.response(take));
             tokio::select! {
                 biased;
                 answered = &mut answer => answered,
@@ -355,6 +374,7 @@ impl Copier {
                     continue;
                 }
                 Outcome::Appended { bytes, holds_start } => {
+                    self.ahead_bytes += bytes;
                     self.throttle(key, &partition, bytes);
                     if holds_start || partition.wants_start() {
                         starts.insert(partition.dir());

@@ -41,33 +41,37 @@ impl Commits {
     /// dirs.
     pub(super) async fn wait(&self, broker: &Broker, leader: NodeId, partitions: &[Arc<Partition>]) {
         let is_alone = self.last.replace(leader) == leader;
-        let signal = Arc::new(Signal::default());
-        loop {
-            let mut together = Together::default();
-            signal.expect(partitions.len());
-            let mut waits = 0;
-            for partition in partitions {
-                match partition.wait_durable(&signal, &mut together) {
-                    true => waits += 1,
-                    false => signal.tell(),
-                }
+        wait(broker, partitions, if is_alone { self.syncs } else { Syncs::ByCommitters }).await;
+    }
+}
+
+/// Waits until `partitions` have nothing left to sync.
+pub(super) async fn wait(broker: &Broker, partitions: &[Arc<Partition>], syncs: Syncs) {
+    let signal = Arc::new(Signal::default());
+    loop {
+        let mut together = Together::default();
+        signal.expect(partitions.len());
+        let mut waits = 0;
+        for partition in partitions {
+            match partition.wait_durable(&signal, &mut together) {
+                true => waits += 1,
+                false => signal.tell(),
             }
-            if waits == 0 {
-                return;
+        }
+        if waits == 0 {
+            return;
+        }
+        match &broker.log_dirs[..] {
+            [handle] if syncs == Syncs::MayBlock => {
+                let sync = |tickets: &[SyncTicket]| sync_round(handle, &broker.metrics, broker.clock.as_ref(), tickets);
+                handle.committer.commit_here(together.take(), &sync, &|error| handle.set_offline(error));
             }
-            match &broker.log_dirs[..] {
-                [handle] if is_alone && self.syncs == Syncs::MayBlock => {
-                    let sync =
-                        |tickets: &[SyncTicket]| sync_round(handle, &broker.metrics, broker.clock.as_ref(), tickets);
-                    handle.committer.commit_here(together.take(), &sync, &|error| handle.set_offline(error));
-                }
-                _ => drop(together),
-            }
-            let told = tokio::time::timeout(COMMIT_PATIENCE, signal.told()).await;
-            partitions.iter().for_each(|partition| partition.forget(&signal));
-            if told.is_err() {
-                tracing::warn!("a commit of copied records takes more than 5 s");
-            }
+            _ => drop(together),
+        }
+        let told = tokio::time::timeout(COMMIT_PATIENCE, signal.told()).await;
+        partitions.iter().for_each(|partition| partition.forget(&signal));
+        if told.is_err() {
+            tracing::warn!("a commit of copied records takes more than 5 s");
         }
     }
 }

@@ -1,8 +1,13 @@
-//! Replicas that begin on an empty disk.
+//! Replicas that begin on an empty disk, and how they catch up.
 
 use super::nodes::Cluster;
 use crate::{PATIENCE, begin, consume, produce};
 use client::{Admin, Producer, ProducerOptions, ToSend};
+use std::io;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use storage::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk};
 
 /// Kills a node, and starts it with an empty disk until it is in sync again.
 async fn replace(cluster: &mut Cluster, node: i32) {
@@ -39,4 +44,59 @@ async fn a_new_replica_has_its_log_start_on_disk_before_it_is_in_sync() {
     assert_eq!(Admin::new(client).delete_records("t", 0, 7).await.expect("they are deleted"), 7);
     replace(&mut cluster, 3).await;
     assert_eq!(cluster.text_of(3, "log-start-offset-checkpoint"), "0\n1\nt 0 7\n");
+}
+
+/// A disk that takes long to write back. It notes the most bytes that a segment has had beyond its last write-back.
+#[derive(Debug, Default)]
+struct Slow {
+    disk: RealDisk,
+    ahead_max: Arc<AtomicU64>,
+}
+
+#[derive(Debug)]
+struct SlowFile {
+    file: Arc<dyn DiskFile>,
+    ahead_max: Arc<AtomicU64>,
+}
+
+impl DiskWrapper for Slow {
+    fn target(&self) -> &dyn Disk {
+        &self.disk
+    }
+
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(SlowFile { file: self.disk.open(path, mode)?, ahead_max: Arc::clone(&self.ahead_max) }))
+    }
+}
+
+impl DiskFileWrapper for SlowFile {
+    fn target(&self) -> &dyn DiskFile {
+        self.file.as_ref()
+    }
+
+    /// It is slow by real work: a sync for each page.
+    fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
+        (0..len / 4_096).try_for_each(|_| self.file.sync_data())?;
+        self.ahead_max.fetch_max(self.file.len()? - position, Ordering::Relaxed);
+        Ok(())
+    }
+}
+
+/// It used to append as fast as the network allowed. Its syncs then wrote tens of megabytes, and held up all others.
+#[tokio::test]
+async fn a_follower_that_catches_up_stays_within_a_few_megabytes_of_its_disk() {
+    let (mut cluster, _, producer) = begin(Cluster::start_with("ahead", 3, 1, &[]), 1).await;
+    let value = vec![7; 500 << 10];
+    for _ in 0..48 {
+        let delivery = producer.send("t", &ToSend { value: Some(&value), ..ToSend::default() }).await;
+        delivery.expect("it is taken").wait().await.expect("it is confirmed");
+    }
+    cluster.kill(3).await;
+    cluster.replace_disk(3);
+    let disk = Arc::new(Slow::default());
+    cluster.run_on(3, Arc::clone(&disk) as Arc<dyn Disk>);
+    cluster.wait_ready().await;
+    cluster.wait_in_sync("t", 3).await;
+    let ahead_max = disk.ahead_max.load(Ordering::Relaxed);
+    assert!((1..=4 << 20).contains(&ahead_max), "{ahead_max} bytes");
 }

@@ -19,8 +19,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
 
-/// Page-cache writes much larger than this cost up to ten times the CPU on virtual machines.
-const WRITE_SLICE: usize = 64 * 1024;
+/// Larger writes into the page cache gain little. They need large folios, which a virtual machine often has to get
+/// back from its host first, at ten times the CPU.
+const WRITE_SLICE: usize = 256 * 1024;
+/// Bytes that a read ahead takes at a time.
+const READ_SLICE: usize = 64 * 1024;
 
 /// Distance of the probes for what is in memory, where cachestat is not to be had: the kernel reads ahead, and evicts,
 /// in larger pieces. A probe takes 0.2 to 0.5 us.
@@ -98,11 +101,9 @@ impl DiskFile for RealFile {
 
     fn write_all_at(&self, bufs: &[&[u8]], position: u64) -> io::Result<()> {
         let total: usize = bufs.iter().map(|buf| buf.len()).sum();
-        // Equal slices: a tail of a few bytes would cost a system call of its own.
-        let slice = total.div_ceil(((total + WRITE_SLICE / 2) / WRITE_SLICE).max(1));
         let mut done = 0;
         while done < total {
-            let (pieces, count) = slices(bufs, done, slice);
+            let (pieces, count) = slices(bufs, done, slice_len(position + done as u64, total - done));
             match rustix::io::pwritev(&self.0, &pieces[..count], position + done as u64) {
                 Ok(0) => return Err(io::ErrorKind::WriteZero.into()),
                 Ok(n) => done += n,
@@ -142,7 +143,7 @@ impl DiskFile for RealFile {
     }
 
     fn read_ahead(&self, position: u64, len: usize) -> io::Result<()> {
-        let mut buffer = vec![0; len.min(WRITE_SLICE)];
+        let mut buffer = vec![0; len.min(READ_SLICE)];
         let end = position + len as u64;
         let mut at = position;
         while at < end {
@@ -159,7 +160,11 @@ impl DiskFile for RealFile {
     }
 
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
-        write_back::write_back(&self.0, position, len)
+        write_back::write_back(&self.0, position, len, write_back::WRITE_AND_WAIT)
+    }
+
+    fn begin_write_back(&self, position: u64, len: u64) -> io::Result<()> {
+        write_back::write_back(&self.0, position, len, write_back::WRITE)
     }
 
     fn drop_behind(&self, position: u64, len: usize) {
@@ -171,6 +176,14 @@ impl DiskFile for RealFile {
     fn fd(&self) -> Option<BorrowedFd<'_>> {
         Some(self.0.as_fd())
     }
+}
+
+/// How many of the `left` bytes at `position` one system call writes. A slice ends at a multiple of [`WRITE_SLICE`] in
+/// the file, so that the page cache can keep it in one folio. A short head or tail goes with its neighbour.
+fn slice_len(position: u64, left: usize) -> usize {
+    let into = usize::try_from(position % WRITE_SLICE as u64).expect("it is less than a slice");
+    let len = (into + WRITE_SLICE / 2).next_multiple_of(WRITE_SLICE) - into;
+    if left < len.max(WRITE_SLICE) + WRITE_SLICE / 2 { left } else { len }
 }
 
 impl RealFile {

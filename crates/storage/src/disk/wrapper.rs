@@ -163,6 +163,10 @@ pub trait DiskFileWrapper: Send + Sync + Debug {
         self.target().write_back(position, len)
     }
     /// By default the target's.
+    fn begin_write_back(&self, position: u64, len: u64) -> io::Result<()> {
+        self.target().begin_write_back(position, len)
+    }
+    /// By default the target's.
     fn drop_behind(&self, position: u64, len: usize) {
         self.target().drop_behind(position, len);
     }
@@ -200,6 +204,9 @@ impl<T: DiskFileWrapper> DiskFile for T {
     }
     fn write_back(&self, position: u64, len: u64) -> io::Result<()> {
         DiskFileWrapper::write_back(self, position, len)
+    }
+    fn begin_write_back(&self, position: u64, len: u64) -> io::Result<()> {
+        DiskFileWrapper::begin_write_back(self, position, len)
     }
     fn drop_behind(&self, position: u64, len: usize) {
         DiskFileWrapper::drop_behind(self, position, len);

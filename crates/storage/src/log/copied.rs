@@ -22,6 +22,7 @@ impl Log {
         self.append_copied(now, bytes, |base, end| base >= end)
     }
 
+    /// The batches that go to one segment are written together, straight from `bytes`.
     fn append_copied(
         &mut self,
         now: Timestamp,
@@ -29,19 +30,8 @@ impl Log {
         may_follow: impl Fn(Offset, Offset) -> bool,
     ) -> Result<(), AppendError> {
         self.check_online()?;
-        let appended = self.buffer_copied(now, bytes, may_follow);
-        self.check_online()?;
-        self.write_out().map_err(AppendError::Offline)?;
-        appended
-    }
-
-    fn buffer_copied(
-        &mut self,
-        now: Timestamp,
-        bytes: &[u8],
-        may_follow: impl Fn(Offset, Offset) -> bool,
-    ) -> Result<(), AppendError> {
-        for batch in record::Batches::new(bytes) {
+        let mut unwritten = 0..0;
+        let appended = record::Batches::new(bytes).try_for_each(|batch| {
             let batch = batch?;
             batch.verify_crc()?;
             let header = batch.header;
@@ -51,8 +41,29 @@ impl Log {
             if let Some(current) = self.epochs.latest().filter(|current| *current > header.leader_epoch) {
                 return Err(AppendError::StaleEpoch { current, got: header.leader_epoch });
             }
-            self.write(now, &[batch.bytes()], &header, Write::Buffered)?;
+            if self.or_offline(|log| log.must_roll(now, &header))? {
+                self.write_copied(&bytes[unwritten.clone()])?;
+                unwritten.start = unwritten.end;
+            }
+            self.write(now, &[batch.bytes()], &header, Write::ByCaller)?;
+            unwritten.end += header.size;
+            Ok(())
+        });
+        let written = self.check_online().and_then(|()| self.write_copied(&bytes[unwritten]));
+        if let Err(AppendError::Offline(error)) = &written {
+            // The log counts batches that its file lacks, so no commit may say that its end is durable.
+            self.active().segment.fail(error.clone());
         }
-        Ok(())
+        written.and(appended)
+    }
+
+    fn write_copied(&mut self, bytes: &[u8]) -> Result<(), AppendError> {
+        if bytes.is_empty() {
+            return Ok(());
+        }
+        self.or_offline(|log| {
+            let segment = log.segments.last_mut().expect("a log has a segment");
+            segment.write_last(log.disk.as_ref(), &log.folder, bytes)
+        })
     }
 }

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::sync::Arc;
 
 mod buffered;
+mod copied;
 mod damage;
 mod faults;
 mod model;

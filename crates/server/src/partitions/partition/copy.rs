@@ -41,6 +41,11 @@ impl Partition {
         })
     }
 
+    /// Whether it has records that a commit is still to make durable.
+    pub(crate) fn awaits_sync(&self) -> bool {
+        self.lock().replica.awaits_sync()
+    }
+
     /// Appends what the leader of `epoch` has answered: whole batches, which may be followed by a part of one. Returns
     /// whether there was anything.
     ///

@@ -49,3 +49,21 @@ fn a_file_says_when_it_was_written_to() {
     assert!(disk.modified(&path).unwrap() > base::Timestamp(1_234_567));
     disk.modified(&folder.join("none")).unwrap_err();
 }
+
+#[test]
+fn large_writes_are_cut_at_multiples_of_a_slice_and_never_into_short_pieces() {
+    let cuts = |kib: u64, len_kib: usize| {
+        let (mut done, mut lens) = (0, Vec::new());
+        while done < len_kib << 10 {
+            let len = super::slice_len((kib << 10) + done as u64, (len_kib << 10) - done);
+            lens.push(len >> 10);
+            done += len;
+        }
+        lens
+    };
+    assert_eq!(cuts(250, 64), [64]);
+    assert_eq!(cuts(100, 320), [320]);
+    assert_eq!(cuts(0, 1_024), [256; 4]);
+    assert_eq!(cuts(100, 1_024), [156, 256, 256, 356]);
+    assert_eq!(cuts(200, 1_024), [312, 256, 256, 200]);
+}

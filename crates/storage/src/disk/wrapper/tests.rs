@@ -89,6 +89,9 @@ impl DiskFile for Noting {
     fn write_back(&self, _position: u64, _len: u64) -> io::Result<()> {
         self.note("write_back", ())
     }
+    fn begin_write_back(&self, _position: u64, _len: u64) -> io::Result<()> {
+        self.note("begin_write_back", ())
+    }
     fn drop_behind(&self, _position: u64, _len: usize) {
         self.note("drop_behind", ()).unwrap();
     }
@@ -165,6 +168,7 @@ fn every_call_of_a_file_is_handed_on() {
     assert!(file.is_in_memory(0, 0) && file.fd().is_none());
     file.read_ahead(0, 0).unwrap();
     file.write_back(0, 0).unwrap();
+    file.begin_write_back(0, 0).unwrap();
     file.drop_behind(0, 0);
     file.drop_cache().unwrap();
     let all = [
@@ -177,6 +181,7 @@ fn every_call_of_a_file_is_handed_on() {
         "fd",
         "read_ahead",
         "write_back",
+        "begin_write_back",
         "drop_behind",
         "drop_cache",
     ];

@@ -114,3 +114,19 @@ fn r25_a_commit_that_gives_way_is_written_back_in_slices_and_fails_with_any_of_t
     assert_eq!(run(false, None), (true, Vec::new()));
     assert!(!run(true, Some(256 << 10)).0);
 }
+
+/// The sync used to write those bytes in one piece, which the syncs of others had to wait for.
+#[test]
+fn bytes_that_were_appended_after_the_ticket_are_written_back_in_slices_too() {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new("/d")).unwrap();
+    let file = disk.open(Path::new("/d/f"), OpenMode::Write).unwrap();
+    file.set_len(600 << 10).unwrap();
+    let watched = Arc::new(Watched { file, fails_at: None, seen: Mutex::default() });
+    let file = OpenFile::new(Arc::clone(&watched) as Arc<dyn DiskFile>);
+    let writes = vec![UnsyncedWrite { file, base: Offset::ZERO, from: 0, to: 256 << 10 }];
+    let ticket = SyncTicket { writes, dirs: Vec::new(), up_to: Offset(1), cuts: 0, key: None, gives_way: true };
+    commit(&disk, Path::new("/d"), None, &[ticket]).unwrap();
+    let slices = [("write back", 0, 256), ("write back", 256, 256), ("write back", 512, 88)];
+    assert_eq!(*watched.seen.lock().unwrap(), slices);
+}
