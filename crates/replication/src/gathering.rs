@@ -66,7 +66,10 @@ impl Gathering {
         }
         let round = now.since(std::mem::replace(&mut self.round_began, now));
         if self.paused > 0 {
-            self.paused -= 1;
+            // A deep pipeline has fallen into two groups by now. The pause ends with the commit of the larger one, so
+            // that the next hold waits for the smaller one only.
+            let leaves_larger_group = left >= DEEP_ANSWERED && waited < 2 * left;
+            self.paused -= u32::from(self.paused > 1 || !leaves_larger_group);
         } else if waited > 1 {
             let rounds = if waited >= left + DEEP_ANSWERED * (left + 1) { DEEP_ROUNDS } else { ROUNDS };
             self.hold = Some(Hold { requests: waited, until: now.plus((round * rounds).min(HOLD_MAX)) });

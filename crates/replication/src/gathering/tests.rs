@@ -54,6 +54,15 @@ fn only_a_miss_that_has_delayed_a_request_lengthens_the_next_pause() {
     assert_eq!([0, 1].map(holds_in_twenty_rounds), [10, 3]);
 }
 
+#[test]
+fn the_first_hold_after_a_pause_waits_for_the_smaller_group() {
+    let mut gathering = Gathering::new(at(0));
+    let until = gathering.on_commit(at(100), 64, 0).expect("a hold");
+    assert!(gathering.release(until, 56));
+    let holds = [56, 8, 56].map(|left| gathering.on_commit(until, 64, left).is_some());
+    assert_eq!(holds, [false, false, true]);
+}
+
 /// Requests come at random times, `per_round` on average, whatever is answered. Returns the rounds and the holds.
 fn open_load(per_round: u64) -> (u64, u64) {
     let (mut rng, mut gathering) = (SeededRng::new(per_round), Gathering::new(at(0)));
