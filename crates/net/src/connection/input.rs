@@ -248,6 +248,7 @@ impl<P: Pool> Input<P> {
 
     /// Makes room for the next read and says how much of it to use; None when the memory for it is not to be had. The
     /// buffer stays within twice the bytes received (or [`BUFFER_BYTES`]), whatever size the frame claims (S01, S03).
+    /// Responses get up to [`RESPONSE_BYTES_BELIEVED`] in advance.
     fn make_room(&mut self, cx: &Context<'_>) -> io::Result<Option<usize>> {
         if P::GIVES_BUFFERS_AWAY {
             return self.make_room_for_one_frame().map(Some);

@@ -50,6 +50,27 @@ async fn a_new_leader_is_followed_while_a_fetch_waits_for_its_other_partitions()
     assert_eq!(consume(&client, "moves", 6).await, (0..6).collect::<Vec<_>>());
 }
 
+/// Seen with Apache Kafka 4.4.0: after a kill, every partition with the dead broker in its ISR stands for 10 to 17 s,
+/// also those that it did not lead, because the controller waits for its session to end. Here a session would last an
+/// hour, and both kinds of partitions go on.
+#[tokio::test]
+async fn no_partition_waits_for_the_session_of_a_killed_broker() {
+    let configs = [PATIENT[0], PATIENT[1], ("broker.session.timeout.ms", "3600000")];
+    let mut cluster = Cluster::start_with("sessions", 3, 1, &configs);
+    cluster.wait_ready().await;
+    let client = crate::client(&cluster).await;
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    for (topic, replicas) in [("led", [3, 1, 2]), ("followed", [1, 2, 3])] {
+        make(&client, topic, replicas).await;
+        produce(&producer, topic, 0..3).await;
+    }
+    cluster.kill(3).await;
+    for topic in ["followed", "led"] {
+        produce(&producer, topic, 3..6).await;
+        assert_eq!(consume(&client, topic, 6).await, (0..6).collect::<Vec<_>>());
+    }
+}
+
 /// Versions before 10 have no field for the leader. The follower used to close the connection instead of answering.
 #[tokio::test]
 async fn a_follower_refuses_a_produce_of_any_version_and_names_the_leader_where_it_can() {

@@ -9,6 +9,16 @@ use conformance::rig::Scene;
 
 const QUORUM: &str = "MetadataQuorumCommand";
 const MOVES: &str = "org.apache.kafka.tools.reassign.ReassignPartitionsCommand";
+/// Seen with a freshly formatted Apache Kafka 4.4.0 with a dynamic quorum. `4.4-IV2` is level 33.
+const FRESH_FEATURES: [(&str, &str); 7] = [
+    ("metadata.version", "4.4-IV2"),
+    ("transaction.version", "2"),
+    ("group.version", "1"),
+    ("share.version", "2"),
+    ("streams.version", "1"),
+    ("eligible.leader.replicas.version", "1"),
+    ("kraft.version", "1"),
+];
 
 pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
     let plans: Result<Vec<Plan>, Fault> = (0..3).map(|_| scene.plan_of(Kind::Thalweg)).collect();
@@ -46,10 +56,10 @@ fn controllers_join(java: &mut Java, at: &str, joining: &[Plan]) -> Result<(), F
     let roles = |role: &str| described.lines().filter(|line| line.contains(role)).count();
     ensure((roles("Leader"), roles("Follower"), roles("Observer")) == (1, 2, 0), || described.clone())?;
     let raised = ask(java, at, "FeatureCommand", &["describe"])?;
-    ensure(
-        raised.lines().any(|line| line.contains("kraft.version") && line.contains("FinalizedVersionLevel: 1")),
-        || raised.clone(),
-    )
+    FRESH_FEATURES.iter().try_for_each(|(feature, level)| {
+        let finalized = format!("FinalizedVersionLevel: {level}");
+        ensure(raised.lines().any(|line| line.contains(feature) && line.contains(&finalized)), || raised.clone())
+    })
 }
 
 /// kafka-reassign-partitions, kafka-leader-election, kafka-log-dirs.
