@@ -19,8 +19,8 @@ use std::time::Duration;
 const ROUNDS: u32 = 2;
 /// The same for a deep pipeline.
 const DEEP_ROUNDS: u32 = 8;
-/// A pipeline is deep if a commit answers this many requests for each one that it leaves, and for one more. Requests
-/// that come without regard to answers reach about [`ROUNDS`].
+/// A pipeline is deep if a commit answers at least `DEEP_ANSWERED * (left + 1)` requests, where `left` still wait. A
+/// producer that does not wait for answers reaches a factor of about [`ROUNDS`].
 const DEEP_ANSWERED: usize = 12;
 /// The longest time that records are held back, however long a round takes.
 const HOLD_MAX: Duration = Duration::from_millis(5);

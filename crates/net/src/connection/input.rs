@@ -293,7 +293,8 @@ impl<P: Pool> Input<P> {
         let frame = SIZE_BYTES + self.first_size().map_err(io::Error::other)?.unwrap_or(0);
         let wanted = frame.clamp(BUFFER_BYTES, RESPONSE_BYTES_BELIEVED.max(2 * held));
         if self.buffer.capacity() < wanted.min(RESPONSE_BYTES_BELIEVED) || self.buffer.capacity() == held {
-            // One byte more: a read that does not fill its room tells the runtime that the socket is empty.
+            // The buffer gets a spare byte, so the last read does not fill it. After such a read, tokio takes the
+            // socket for empty and saves a system call.
             self.buffer.reserve_exact(wanted + 1 - held);
         }
         Ok((wanted + 1).min(self.buffer.capacity()) - held)

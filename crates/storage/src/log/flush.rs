@@ -32,7 +32,7 @@ impl Log {
     /// are. Clears the marks: should the sync fail, the log dir is lost anyway (R25).
     ///
     /// # Errors
-    /// Disk errors while opening a file again.
+    /// Disk errors while opening a file again or writing buffered batches, also those of an earlier write of them.
     pub fn ticket(&mut self) -> Result<Option<SyncTicket>, DiskError> {
         let mut writes = Vec::new();
         let keeps = self.write_ahead.is_none();
