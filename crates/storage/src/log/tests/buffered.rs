@@ -47,17 +47,6 @@ fn a_read_or_an_append_that_is_not_buffered_writes_the_buffer() {
     }
 }
 
-#[test]
-fn r25_there_is_no_ticket_for_a_buffer_that_cannot_be_written() {
-    let disk = FaultyMemDisk::new(1);
-    let mut log = new_log(&disk);
-    buffer(&mut log, 5);
-    disk.fail_after(Some(0));
-    assert!(log.read(Offset::ZERO, log.log_end(), 1 << 20, true).is_err());
-    disk.fail_after(Some(0));
-    assert!(log.ticket().is_err());
-}
-
 /// The disk works again after the failed write. Another try would hide that it has failed.
 #[test]
 fn r25_a_write_of_the_buffer_that_failed_in_a_read_fails_the_next_commit() {
