@@ -93,7 +93,7 @@ impl<'a> Steps<'a> {
         println!("{:<24} {:>8} {all:>12.1}\n", "all", "");
     }
 
-    /// Says what was skipped and prints the closing line; an error unless all is well.
+    /// Says what failed and what was skipped, and prints the closing line; an error unless all is well.
     pub(crate) fn close_tests(&self) -> Result<(), String> {
         let ci = std::env::var("CI").is_ok_and(|ci| ci == "true");
         self.tally.lock().unwrap_or_else(PoisonError::into_inner).close(ci)

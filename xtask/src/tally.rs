@@ -1,6 +1,11 @@
 //! The sum of what test runners said: the closing line `N passed, N failed, N skipped`.
 //!
 //! A skipped test is named with its reason; in CI it is a failure, so that a green run means that everything ran.
+//! Failures are repeated before the closing line, because a CI service may keep only the end of the output.
+
+/// Lines that are repeated of one failure, and of all together.
+const LINES_PER_FAILURE: usize = 12;
+const FAILURE_LINES_MAX: usize = 120;
 
 /// Counts over all runners.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -9,12 +14,17 @@ pub(crate) struct Tally {
     pub(crate) failed: u64,
     /// The tests that were skipped, and why.
     pub(crate) skipped: Vec<String>,
+    /// The first lines of each failure.
+    failures: Vec<String>,
+    /// How many more lines may belong to the last failure.
+    lines_left: usize,
 }
 
 impl Tally {
     /// Takes in one line of a runner: cargo's results, its ignored tests, and the conformance rig's, which prints the
     /// same forms.
     pub(crate) fn read(&mut self, line: &str) {
+        self.keep_failure(line);
         if let Some((_, counts)) = line.split_once("test result: ") {
             for part in counts.split_once(". ").map_or("", |(_, rest)| rest).split("; ") {
                 match part.split_once(' ') {
@@ -31,10 +41,24 @@ impl Tally {
         }
     }
 
+    /// A rig gives the reason right after `FAILED`. Cargo gives it later, where the test's thread has panicked.
+    fn keep_failure(&mut self, line: &str) {
+        if line.contains(" ... FAILED") || (line.starts_with("thread '") && line.contains(" panicked at ")) {
+            self.lines_left = LINES_PER_FAILURE;
+        } else if line.is_empty() || line.starts_with("test ") || line.starts_with("stack backtrace") {
+            self.lines_left = 0;
+        }
+        if self.lines_left > 0 {
+            self.lines_left -= 1;
+            self.failures.push(line.to_owned());
+        }
+    }
+
     /// Counts a runner that failed without a failing test as one failure.
     pub(crate) fn died(&mut self, why: &str) {
         println!("{why}: counted as one failure");
         self.failed += 1;
+        self.failures.push(why.to_owned());
     }
 
     /// Takes in what another has counted.
@@ -42,10 +66,16 @@ impl Tally {
         self.passed += other.passed;
         self.failed += other.failed;
         self.skipped.extend(other.skipped);
+        if other.failed > 0 {
+            self.failures.extend(other.failures);
+        }
     }
 
-    /// Prints what was skipped, and the closing line; an error unless tests ran and none failed.
+    /// Prints what failed, what was skipped, and the closing line; an error unless tests ran and none failed.
     pub(crate) fn close(&self, ci: bool) -> Result<(), String> {
+        for line in self.failures.iter().take(FAILURE_LINES_MAX) {
+            println!("| {line}");
+        }
         for skip in &self.skipped {
             println!("skipped {skip}");
         }
@@ -92,6 +122,15 @@ mod tests {
         assert_eq!(tally.skipped, ["kcat_round_trip: kcat is not installed"]);
         assert_eq!(tally.close(false), Ok(()));
         assert!(tally.close(true).is_err());
+    }
+
+    #[test]
+    fn failures_of_rigs_and_of_cargo_are_kept_with_their_reasons() {
+        let rig = ["test kill_9 ... FAILED (3.2 s): 5 records are lost", "    its files: here"];
+        let cargo = ["test a::b ... FAILED", "thread 'a::b' (7) panicked at a.rs:1:1:", "1 is not 2"];
+        let lines =
+            [rig[0], rig[1], "test c ... ok", cargo[0], "", "failures:", cargo[1], cargo[2], "stack backtrace:"];
+        assert_eq!(read(&lines).failures, [&rig[..], &cargo].concat());
     }
 
     #[test]
