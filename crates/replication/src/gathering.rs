@@ -9,7 +9,8 @@
 //! grows with each miss. A hold changes when a round begins, and nothing about what a commit requires.
 //!
 //! A producer with a deep pipeline needs longer than two rounds to send it again. It is recognised by a commit that
-//! answers many requests while hardly any new ones have come, and gets more time.
+//! answers many requests while hardly any new ones have come, and gets more time. If it misses a hold and then
+//! has exactly as many requests in flight again, it was only late, and gathering goes on without a pause.
 
 use base::Monotonic;
 use std::time::Duration;
@@ -22,6 +23,8 @@ const DEEP_ROUNDS: u32 = 8;
 /// A pipeline is deep if a commit answers at least `DEEP_ANSWERED * (left + 1)` requests, where `left` still wait. A
 /// producer that does not wait for answers reaches a factor of about [`ROUNDS`].
 const DEEP_ANSWERED: usize = 12;
+/// A pipeline no longer counts as deep after this many rounds of pause in which it has not shown its depth.
+const DEEP_CHANCES: u8 = 3;
 /// The longest time that records are held back, however long a round takes.
 const HOLD_MAX: Duration = Duration::from_millis(5);
 /// A miss multiplies the pause by this and a hit halves it, so gathering goes on while three in four are hits.
@@ -38,6 +41,15 @@ pub struct Gathering {
     /// Rounds without gathering that are left, and how many follow the next miss.
     paused: u32,
     pause: u32,
+    deep: Option<DeepPipeline>,
+}
+
+#[derive(Clone, Copy, Debug)]
+struct DeepPipeline {
+    /// Requests that it has in flight.
+    depth: usize,
+    /// Its [`DEEP_CHANCES`] that are left.
+    chances: u8,
 }
 
 #[derive(Clone, Copy, Debug)]
@@ -50,7 +62,7 @@ impl Gathering {
     /// Begins with a round at `now`.
     #[must_use]
     pub fn new(now: Monotonic) -> Self {
-        Self { round_began: now, hold: None, paused: 0, pause: 1 }
+        Self { round_began: now, hold: None, paused: 0, pause: 1, deep: None }
     }
 
     /// A request begins to wait at a partition where none did.
@@ -65,13 +77,18 @@ impl Gathering {
             return None;
         }
         let round = now.since(std::mem::replace(&mut self.round_began, now));
+        if let Some(deep) = self.deep.as_mut().filter(|deep| deep.depth == waited) {
+            (deep.chances, self.paused, self.pause) = (DEEP_CHANCES, 0, 1);
+        }
         if self.paused > 0 {
-            // A deep pipeline has fallen into two groups by now. The pause ends with the commit of the larger one, so
-            // that the next hold waits for the smaller one only.
-            let leaves_larger_group = left >= DEEP_ANSWERED && waited < 2 * left;
-            self.paused -= u32::from(self.paused > 1 || !leaves_larger_group);
+            self.paused -= 1;
+            let deep = self.deep.map(|deep| DeepPipeline { chances: deep.chances - 1, ..deep });
+            self.deep = deep.filter(|deep| deep.chances > 0);
         } else if waited > 1 {
-            let rounds = if waited >= left + DEEP_ANSWERED * (left + 1) { DEEP_ROUNDS } else { ROUNDS };
+            if waited >= left + DEEP_ANSWERED * (left + 1) {
+                self.deep = Some(DeepPipeline { depth: waited, chances: DEEP_CHANCES });
+            }
+            let rounds = if self.deep.is_some() { DEEP_ROUNDS } else { ROUNDS };
             self.hold = Some(Hold { requests: waited, until: now.plus((round * rounds).min(HOLD_MAX)) });
         }
         self.hold.map(|hold| hold.until)

@@ -1,5 +1,6 @@
 use super::{Gathering, HOLD_MAX};
 use base::{Monotonic, SeededRng};
+use std::time::Duration;
 
 const ROUND_US: u64 = 1_000;
 
@@ -54,13 +55,48 @@ fn only_a_miss_that_has_delayed_a_request_lengthens_the_next_pause() {
     assert_eq!([0, 1].map(holds_in_twenty_rounds), [10, 3]);
 }
 
+/// A producer that lost its processor a few times was not gathered for hundreds of rounds.
 #[test]
-fn the_first_hold_after_a_pause_waits_for_the_smaller_group() {
+fn a_deep_pipeline_that_was_only_late_is_gathered_again_at_once() {
     let mut gathering = Gathering::new(at(0));
-    let until = gathering.on_commit(at(100), 64, 0).expect("a hold");
-    assert!(gathering.release(until, 56));
-    let holds = [56, 8, 56].map(|left| gathering.on_commit(until, 64, left).is_some());
-    assert_eq!(holds, [false, false, true]);
+    let mut until = gathering.on_commit(at(100), 64, 0).expect("a hold");
+    for _ in 0..5 {
+        assert!(gathering.release(until, 8));
+        until = gathering.on_commit(until, 64, 56).expect("no pause");
+    }
+}
+
+#[test]
+fn bursts_of_different_sizes_are_soon_left_alone() {
+    let (mut rng, mut gathering) = (SeededRng::new(1), Gathering::new(at(0)));
+    let (rounds, mut burst, mut misses) = (50_000, 64, 0);
+    for round in 1..=rounds {
+        let until = gathering.on_commit(at(round * 10 * ROUND_US), burst, 0);
+        burst = 12 + usize::try_from(rng.next_u64() % 200).expect("a small number");
+        if let Some(until) = until.filter(|_| !gathering.release(at(round * 10 * ROUND_US), burst)) {
+            misses += u64::from(gathering.release(until, burst));
+        }
+    }
+    assert!(misses > 0 && misses < rounds / 200, "{misses} misses");
+}
+
+/// In small groups a slow producer looks like one that does not wait for answers.
+#[test]
+fn a_deep_pipeline_keeps_its_time_after_one_miss_but_not_after_two() {
+    let mut gathering = Gathering::new(at(0));
+    let mut until = gathering.on_commit(at(100), 64, 0).expect("a hold");
+    let mut hold_after_a_miss = || {
+        assert!(gathering.release(until, 8));
+        let mut now = until;
+        until = loop {
+            now = now.plus(Duration::from_micros(100));
+            if let Some(until) = gathering.on_commit(now, 20, 10) {
+                break until;
+            }
+        };
+        until.since(now).as_micros()
+    };
+    assert_eq!([hold_after_a_miss(), hold_after_a_miss()], [800, 200]);
 }
 
 /// Requests come at random times, `per_round` on average, whatever is answered. Returns the rounds and the holds.

@@ -11,7 +11,7 @@ use crate::request::answer::ReplyTo;
 use crate::request::caller::Caller;
 use crate::request::session::Session;
 use authorizer::{Operation, Resource};
-use base::Refusal;
+use base::{Monotonic, Refusal};
 use net::{ConnContext, Reply};
 use protocol::ApiKey;
 use protocol::frame::{self, HeaderError};
@@ -48,8 +48,8 @@ pub(crate) fn served_versions(key: ApiKey) -> Option<RangeInclusive<i16>> {
     key.stable_versions()
 }
 
-/// Answers one request frame (without its length prefix).
-pub(crate) fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &[u8]) -> Reply {
+/// Answers one request frame (without its length prefix) that came at `now`.
+pub(crate) fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &[u8], now: Monotonic) -> Reply {
     if cx.session.login().is_some_and(|login| login.takes_bare_messages()) {
         return login::bare_message(broker, cx, bytes);
     }
@@ -64,7 +64,7 @@ pub(crate) fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &
     let Some(key) = ApiKey::from_code(header.key) else {
         return Reply::Close(format!("API key {} does not exist", header.key));
     };
-    if let Err(why) = cx.session.admit(key, broker.clock.monotonic()) {
+    if let Err(why) = cx.session.admit(key, now) {
         return Reply::Close(why);
     }
     let to = ReplyTo { key, version: header.version, correlation_id: header.correlation_id };

@@ -56,7 +56,7 @@ impl Service for NodeService {
     fn call(&self, cx: &mut ConnContext<Session>, frame: &[u8]) -> Reply {
         let started = self.broker.clock.monotonic();
         let key = frame.first_chunk::<2>().and_then(|key| ApiKey::from_code(i16::from_be_bytes(*key)));
-        let mut reply = dispatch::call(&self.broker, cx, frame);
+        let mut reply = dispatch::call(&self.broker, cx, frame, started);
         if let Some(key) = key.filter(|_| self.broker.throttle.is_on() && !cx.session.is_on_controller_listener()) {
             let mut charge = Charge {
                 broker: Arc::clone(&self.broker),

@@ -162,7 +162,9 @@ fn answer(
         if open.iter().any(|ack| ack.is_queued) {
             until_polled_again().await;
         }
-        wait_for_acks(&broker, caller.timers(), open, &signal, deadline, &mut refused).await;
+        if !signal.is_fulfilled() {
+            wait_for_acks(&broker, caller.timers(), open, &signal, deadline, &mut refused).await;
+        }
         for (ack, refusal) in refused {
             let answer = &mut response.responses[ack.topic].partition_responses[ack.index];
             answer.error_code = refusal.code.code();
@@ -178,19 +180,16 @@ fn answer(
 fn join(pending: Vec<PendingAck>, signal: &Arc<Signal>, refused: &mut Vec<(PendingAck, Refusal)>) -> Vec<PendingAck> {
     signal.expect(pending.len());
     let mut together = Together::default();
-    let mut open = Vec::new();
-    for ack in pending {
+    let still_open = |ack: PendingAck| {
         match ack.partition.wait_committed(ack.awaited, signal, &mut together) {
-            Ok(false) => {
-                open.push(ack);
-                continue;
-            }
+            Ok(false) => return Some(ack),
             Ok(true) => {}
             Err(refusal) => refused.push((ack, refusal)),
         }
         signal.tell();
-    }
-    open
+        None
+    };
+    pending.into_iter().filter_map(still_open).collect()
 }
 
 /// A connection polls an answer when it is made, and again when those before it have left. Most batches of a pipeline
@@ -342,7 +341,7 @@ fn produce_one(
     let validated = record::validate(bytes, &policy, &mut scratch);
     *decompressed_left = decompressed_left.saturating_sub(scratch.take_decompressed());
     let batch = validated.map_err(|rejection| rejected(rejection, bytes, &partition))?;
-    match partition.append_produced(&batch, request.acks, new, broker.clock.wall()) {
+    match partition.append_produced(&batch, request.acks, new, policy.now) {
         Ok(written) => {
             let (len, records) = (bytes.len() as u64, u64::from(batch.record_count().unsigned_abs()));
             broker.metrics.produced_bytes.add(len);

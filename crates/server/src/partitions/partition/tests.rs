@@ -319,6 +319,18 @@ fn a_request_to_many_partitions_is_committed_in_one_round_and_woken_once() {
 }
 
 #[test]
+fn a_signal_is_fulfilled_only_when_all_have_told_and_none_has_doubted() {
+    let signal = Signal::default();
+    signal.expect(2);
+    signal.tell();
+    assert!(!signal.is_fulfilled());
+    signal.tell();
+    assert!(signal.is_fulfilled());
+    signal.doubt();
+    assert!(!signal.is_fulfilled());
+}
+
+#[test]
 fn a_signal_wakes_when_the_last_has_told() {
     let (signal, mut cx) = (Signal::default(), Context::from_waker(Waker::noop()));
     let mut woken = || std::pin::pin!(signal.told()).poll(&mut cx).is_ready();

@@ -53,6 +53,12 @@ impl Signal {
         self.in_doubt.swap(false, Ordering::AcqRel)
     }
 
+    /// Whether it was told as often as expected, and never in doubt: the request has all that it waits for.
+    pub(crate) fn is_fulfilled(&self) -> bool {
+        // A partition doubts before it tells, so the count has to be read first.
+        self.awaited.load(Ordering::Acquire) == 0 && !self.in_doubt.load(Ordering::Acquire)
+    }
+
     /// Waits until the request is woken, or ends at once when it was since the last time.
     pub(crate) async fn told(&self) {
         self.notify.notified().await;
