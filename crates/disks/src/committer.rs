@@ -188,10 +188,12 @@ impl Committer {
         self.commit(sync, lost);
     }
 
-    /// Calls [`Commit::reminded`] at `at`, or once the round is over that is under way then.
+    /// Calls [`Commit::reminded`] at `at`, or once the round is over that is under way then. This replaces the
+    /// member's earlier reminder, which would wake the committer for nothing.
     pub fn remind(&self, at: Monotonic, member: Arc<dyn Commit>) {
         let mut queue = self.queue.lock();
         let is_first = queue.next_due().is_none_or(|due| at < due);
+        queue.reminders.retain(|(_, known)| !Arc::ptr_eq(known, &member));
         queue.reminders.push((at, member));
         drop(queue);
         if is_first {

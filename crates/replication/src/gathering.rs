@@ -23,7 +23,8 @@ const DEEP_ROUNDS: u32 = 8;
 /// A pipeline is deep if a commit answers at least `DEEP_ANSWERED * (left + 1)` requests, where `left` still wait. A
 /// producer that does not wait for answers reaches a factor of about [`ROUNDS`].
 const DEEP_ANSWERED: usize = 12;
-/// A pipeline no longer counts as deep after this many rounds of pause in which it has not shown its depth.
+/// A pipeline no longer counts as deep after this many rounds of pause in which it has not shown its depth. It
+/// gets them back when it does.
 const DEEP_CHANCES: u8 = 3;
 /// The longest time that records are held back, however long a round takes.
 const HOLD_MAX: Duration = Duration::from_millis(5);
@@ -41,14 +42,9 @@ pub struct Gathering {
     /// Rounds without gathering that are left, and how many follow the next miss.
     paused: u32,
     pause: u32,
-    deep: Option<DeepPipeline>,
-}
-
-#[derive(Clone, Copy, Debug)]
-struct DeepPipeline {
-    /// Requests that it has in flight.
-    depth: usize,
-    /// Its [`DEEP_CHANCES`] that are left.
+    /// Requests in flight of the last deep pipeline.
+    depth: Option<usize>,
+    /// What is left of its [`DEEP_CHANCES`]. It counts as deep while there are any.
     chances: u8,
 }
 
@@ -62,7 +58,7 @@ impl Gathering {
     /// Begins with a round at `now`.
     #[must_use]
     pub fn new(now: Monotonic) -> Self {
-        Self { round_began: now, hold: None, paused: 0, pause: 1, deep: None }
+        Self { round_began: now, hold: None, paused: 0, pause: 1, depth: None, chances: 0 }
     }
 
     /// A request begins to wait at a partition where none did.
@@ -77,18 +73,17 @@ impl Gathering {
             return None;
         }
         let round = now.since(std::mem::replace(&mut self.round_began, now));
-        if let Some(deep) = self.deep.as_mut().filter(|deep| deep.depth == waited) {
-            (deep.chances, self.paused, self.pause) = (DEEP_CHANCES, 0, 1);
+        if self.depth == Some(waited) && std::mem::replace(&mut self.chances, DEEP_CHANCES) > 0 {
+            (self.paused, self.pause) = (0, 1);
         }
         if self.paused > 0 {
             self.paused -= 1;
-            let deep = self.deep.map(|deep| DeepPipeline { chances: deep.chances - 1, ..deep });
-            self.deep = deep.filter(|deep| deep.chances > 0);
+            self.chances = self.chances.saturating_sub(1);
         } else if waited > 1 {
             if waited >= left + DEEP_ANSWERED * (left + 1) {
-                self.deep = Some(DeepPipeline { depth: waited, chances: DEEP_CHANCES });
+                (self.depth, self.chances) = (Some(waited), DEEP_CHANCES);
             }
-            let rounds = if self.deep.is_some() { DEEP_ROUNDS } else { ROUNDS };
+            let rounds = if self.chances > 0 { DEEP_ROUNDS } else { ROUNDS };
             self.hold = Some(Hold { requests: waited, until: now.plus((round * rounds).min(HOLD_MAX)) });
         }
         self.hold.map(|hold| hold.until)

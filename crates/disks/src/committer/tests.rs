@@ -129,17 +129,18 @@ fn what_nobody_waits_for_is_committed_before_the_end_and_fails_with_the_rest() {
 }
 
 #[test]
-fn a_member_is_reminded_once_at_its_time_or_before_the_end() {
+fn a_member_is_reminded_once_at_its_last_time_or_before_the_end() {
     let clock = Arc::new(ManualClock::default());
     let (committer, member) = (Committer::new(Arc::clone(&clock) as Arc<dyn Clock>), Arc::new(Member::default()));
-    for millis in [2, 5] {
-        committer.remind(clock.monotonic().plus_millis(millis), Arc::clone(&member) as Arc<dyn Commit>);
-    }
+    let remind = |millis| committer.remind(clock.monotonic().plus_millis(millis), Arc::clone(&member) as _);
+    remind(1);
+    remind(2);
     for reminders in [0, 1, 1] {
         clock.advance(1);
         assert!(committer.begin().is_none());
         assert_eq!(member.seen.lock().len(), reminders);
     }
+    remind(5);
     committer.close();
     committer.run(&|_| panic!("nothing is to be synced"), &|_| panic!("nothing failed"));
     assert_eq!(*member.seen.lock(), ["reminded", "reminded"]);

@@ -67,6 +67,18 @@ fn a_deep_pipeline_that_was_only_late_is_gathered_again_at_once() {
 }
 
 #[test]
+fn a_pause_ends_when_a_pipeline_that_was_given_up_shows_its_depth_twice() {
+    let mut gathering = Gathering::new(at(0));
+    let mut until = gathering.on_commit(at(100), 64, 0).expect("a hold");
+    for _ in 0..2 {
+        assert!(gathering.release(until, 8));
+        until = std::iter::repeat_with(|| gathering.on_commit(until, 20, 10)).flatten().next().expect("a hold");
+    }
+    assert!(gathering.release(until, 8));
+    assert_eq!([6, 58].map(|left| gathering.on_commit(until, 64, left).is_some()), [false, true]);
+}
+
+#[test]
 fn bursts_of_different_sizes_are_soon_left_alone() {
     let (mut rng, mut gathering) = (SeededRng::new(1), Gathering::new(at(0)));
     let (rounds, mut burst, mut misses) = (50_000, 64, 0);

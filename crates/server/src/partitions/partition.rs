@@ -170,6 +170,7 @@ impl State {
     fn woken(&mut self) -> Vec<Arc<Signal>> {
         let reached = self.replica.high_watermark();
         let mut woken = self.waiting_for(Event::Visible);
+        let readers = woken.len();
         self.commits.retain(|(awaited, signal)| {
             let waits = awaited.end > reached;
             if !waits {
@@ -177,6 +178,8 @@ impl State {
             }
             waits
         });
+        // A connection sleeps on its oldest request. Told last, it finds all answers ready and sends them together.
+        woken[readers..].reverse();
         woken
     }
 

@@ -32,10 +32,14 @@ impl Pair {
     }
 
     fn produce(&self) {
+        self.produce_with(Signal::default());
+    }
+
+    fn produce_with(&self, signal: Signal) {
         let bytes = batch();
         let written = self.partition.append_produced(&ValidBatch::internal(&bytes).unwrap(), -1, None, Timestamp(0));
         let awaited = written.unwrap().awaited.expect("it is not committed yet");
-        assert_eq!(self.partition.wait_committed(awaited, &Arc::default(), &mut Together::default()), Ok(false));
+        assert_eq!(self.partition.wait_committed(awaited, &Arc::new(signal), &mut Together::default()), Ok(false));
     }
 
     fn round(&self) -> bool {
@@ -104,4 +108,16 @@ fn buffered_records_are_written_before_pagecache_confirms_them() {
     let topic = Arc::new(TopicConfig::resolve(&|_| None, &own).unwrap());
     pair.partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
     assert_eq!(written(), pair.partition.size_bytes());
+}
+
+/// Told first, the oldest request woke its connection while the others were not ready: three sends a round, not one.
+#[test]
+fn a_commit_tells_its_oldest_request_last() {
+    let (pair, told) = (Pair::gathering(), Arc::new(parking_lot::Mutex::new(Vec::new())));
+    for request in 0..3 {
+        let told = Arc::clone(&told);
+        pair.produce_with(Signal::calling(move || told.lock().push(request)));
+    }
+    assert!(pair.round() && !pair.fetch(9));
+    assert_eq!(*told.lock(), [2, 1, 0]);
 }
