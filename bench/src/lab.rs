@@ -107,6 +107,16 @@ impl Contestant {
         await_folders(&self.data, topic, is_enough)
     }
 
+    /// Deletes a topic and waits until its files are gone. Else the next contestant would be measured beside their
+    /// removal, and without the memory that they give back.
+    pub fn remove(&self, topic: &str) -> Result<(), Fault> {
+        admin::delete(&self.address, topic)?;
+        match self.process {
+            Process::Node(_) => self.await_folders(&format!("{topic}-"), |count| count == 0),
+            Process::Ceiling(_) => Ok(()),
+        }
+    }
+
     /// Ends it; a node cleanly.
     pub fn stop(self) -> Result<(), Fault> {
         match self.process {

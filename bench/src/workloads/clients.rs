@@ -39,7 +39,7 @@ fn round(lab: &Lab<'_>, on: &Contestant, round: Round) -> Result<Measure, Fault>
         let expected = Expected { crc: None, batches: None, records: 1 + said.records as i64 };
         check(&on.address, &topic, 0, &expected)?;
     }
-    admin::delete(&on.address, &topic)?;
+    on.remove(&topic)?;
     let records = said.records as f64;
     Ok(Measure::default()
         .with(RECORDS, records / said.seconds)

@@ -173,7 +173,7 @@ impl Ingest {
         if round.checked {
             self.second_reader(on, &plan, &done.counts)?;
         }
-        admin::delete(&on.address, &topic)?;
+        on.remove(&topic)?;
         Ok(done.transfer())
     }
 
