@@ -44,7 +44,7 @@ pub struct Gathering {
     pause: u32,
     /// Requests in flight of the last deep pipeline.
     depth: Option<usize>,
-    /// What is left of its [`DEEP_CHANCES`]. It counts as deep while there are any.
+    /// Its remaining [`DEEP_CHANCES`]. It counts as deep while there are any.
     chances: u8,
 }
 
