@@ -23,8 +23,8 @@ const DEEP_ROUNDS: u32 = 8;
 /// A pipeline is deep if a commit answers at least `DEEP_ANSWERED * (left + 1)` requests, where `left` still wait. A
 /// producer that does not wait for answers reaches a factor of about [`ROUNDS`].
 const DEEP_ANSWERED: usize = 12;
-/// A pipeline no longer counts as deep after this many rounds of pause in which it has not shown its depth. It
-/// gets them back when it does.
+/// A pipeline no longer counts as deep after this many rounds of pause in which it has not shown its depth. The
+/// count begins again whenever it does.
 const DEEP_CHANCES: u8 = 3;
 /// The longest time that records are held back, however long a round takes.
 const HOLD_MAX: Duration = Duration::from_millis(5);
@@ -73,8 +73,12 @@ impl Gathering {
             return None;
         }
         let round = now.since(std::mem::replace(&mut self.round_began, now));
-        if self.depth == Some(waited) && std::mem::replace(&mut self.chances, DEEP_CHANCES) > 0 {
-            (self.paused, self.pause) = (0, 1);
+        if self.depth == Some(waited) {
+            // After a pipeline was given up, a single match may be chance, so only a second one ends the pause.
+            if self.chances > 0 {
+                (self.paused, self.pause) = (0, 1);
+            }
+            self.chances = DEEP_CHANCES;
         }
         if self.paused > 0 {
             self.paused -= 1;
