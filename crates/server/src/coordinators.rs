@@ -33,7 +33,7 @@ use crate::partitions::partition::Partition;
 use base::{Clock, ErrorCode, LeaderEpoch, Monotonic, Refusal, Uuid};
 use host::Host;
 use metadata::{Changes, MetadataImage};
-use parking_lot::{Mutex, RwLock};
+use parking_lot::RwLock;
 use rsm::{Effects, Machine, Now, Ticket};
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -74,16 +74,7 @@ pub(crate) struct Coordinator<M: Hosted> {
     metrics: Arc<Metrics>,
     make: MakeMachine<M>,
     hosts: RwLock<BTreeMap<i32, Arc<Host<M>>>>,
-    metadata: Mutex<Untold>,
     outbox: Arc<Outbox<M>>,
-}
-
-/// The newest metadata, and what of it the machines have not been told.
-#[derive(Default)]
-struct Untold {
-    image: MetadataImage,
-    topics: Vec<Uuid>,
-    is_new: bool,
 }
 
 impl<M: Hosted> Coordinator<M> {
@@ -100,7 +91,6 @@ impl<M: Hosted> Coordinator<M> {
             metrics,
             make,
             hosts: RwLock::new(BTreeMap::new()),
-            metadata: Mutex::default(),
             outbox: Arc::new(Outbox::new(Arc::clone(driver))),
         })
     }
@@ -171,12 +161,8 @@ impl<M: Hosted> Coordinator<M> {
 
     /// Follows a change of the metadata, after the partitions have.
     pub(crate) fn publish(&self, image: &MetadataImage, changes: &Changes) {
-        {
-            let mut metadata = self.metadata.lock();
-            metadata.image = image.clone();
-            metadata.topics.extend(changes.topics.iter().copied());
-            // Groups have configs of their own, which machines read in the image.
-            metadata.is_new |= is_of_interest(changes);
+        if is_of_interest(changes) {
+            self.hosts.read().values().for_each(|host| host.note_metadata(image, changes.topics.iter().copied()));
         }
         match image.topics().by_name(M::TOPIC) {
             Some(topic) if changes.topics.contains(&topic.id()) => {
@@ -204,11 +190,11 @@ impl<M: Hosted> Coordinator<M> {
         }
         self.close(index);
         let (clock, metrics) = (Arc::clone(&self.clock), Arc::clone(&self.metrics));
-        let host = Host::new(Arc::clone(&partition), epoch, clock, metrics, Arc::clone(&self.outbox));
+        let host = Host::new(Arc::clone(&partition), epoch, clock, metrics, Arc::clone(&self.outbox), image.clone());
         partition.observe(Arc::downgrade(&host) as std::sync::Weak<dyn crate::partitions::partition::Observer>);
         // A new partition has nothing to load: its groups are served at once.
         if partition.is_empty() {
-            host.load((self.make)(image), self.now());
+            host.load(&self.make, self.now());
         }
         self.hosts.write().insert(index, host);
         self.outbox.driver().wake_now();
@@ -223,19 +209,13 @@ impl<M: Hosted> Coordinator<M> {
     /// One round of the coordinator's thread: tells of metadata, loads what has to be loaded, fires what is due.
     /// Returns when the next round is due.
     pub(crate) fn drive(&self) -> Option<Monotonic> {
-        let Untold { image, topics, is_new } = {
-            let mut metadata = self.metadata.lock();
-            let image = metadata.image.clone();
-            std::mem::replace(&mut *metadata, Untold { image, ..Untold::default() })
-        };
         let hosts: Vec<Arc<Host<M>>> = self.hosts.read().values().cloned().collect();
         let mut next: Option<Monotonic> = None;
         for host in hosts {
             if host.wants_loading() {
-                host.load((self.make)(&image), self.now());
-            } else if is_new {
-                host.step(self.now(), |machine, now, effects| machine.on_metadata(now, &image, &topics, effects));
+                host.load(&self.make, self.now());
             }
+            host.follow_metadata(self.now());
             host.tick(self.now());
             next = next.into_iter().chain(host.next_deadline()).min();
         }
@@ -278,6 +258,7 @@ impl<M: Hosted> Coordinator<M> {
     }
 }
 
+/// Whether machines are told of these changes. Groups have configs of their own, which they read in the image.
 fn is_of_interest(changes: &Changes) -> bool {
     !changes.topics.is_empty() || !changes.configs.is_empty() || changes.features
 }

@@ -3,6 +3,8 @@
 
 #[path = "recovery/compacted.rs"]
 mod compacted;
+#[path = "recovery/coordinators.rs"]
+mod coordinators;
 #[path = "recovery/deletions.rs"]
 mod deletions;
 #[path = "recovery/failed_dirs.rs"]

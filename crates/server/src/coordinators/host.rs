@@ -2,7 +2,8 @@
 
 use super::{Answer, Hosted, Outbox, load};
 use crate::partitions::partition::{Observer, Partition, Signal, end_batch};
-use base::{Clock, ErrorCode, LeaderEpoch, Monotonic, Offset, Refusal};
+use base::{Clock, ErrorCode, LeaderEpoch, Monotonic, Offset, Refusal, Uuid};
+use metadata::MetadataImage;
 use parking_lot::Mutex;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use rsm::{BatchKind, Effects, Machine, Now, Shard, StagedBatch, Ticket};
@@ -42,6 +43,21 @@ struct Inner<M: Hosted> {
     uncommitted: VecDeque<(Offset, Monotonic)>,
 }
 
+/// The newest metadata, and what of it the machine has not been told.
+struct Untold {
+    image: MetadataImage,
+    topics: Vec<Uuid>,
+    is_new: bool,
+}
+
+impl Untold {
+    /// The image and the topics that changed, which count as told from now on.
+    fn take(&mut self) -> (MetadataImage, Vec<Uuid>) {
+        self.is_new = false;
+        (self.image.clone(), std::mem::take(&mut self.topics))
+    }
+}
+
 /// A shard on its partition.
 pub(super) struct Host<M: Hosted> {
     partition: Arc<Partition>,
@@ -49,6 +65,8 @@ pub(super) struct Host<M: Hosted> {
     clock: Arc<dyn Clock>,
     metrics: Arc<Metrics>,
     inner: Mutex<Inner<M>>,
+    /// Has a lock of its own, taken after `inner`, so that publishing metadata never waits for the machine.
+    untold: Mutex<Untold>,
     outbox: Arc<Outbox<M>>,
     /// The shard's next deadline, for those who do not hold the lock; the end of time for none.
     deadline: AtomicU64,
@@ -85,11 +103,13 @@ impl<M: Hosted> Host<M> {
         clock: Arc<dyn Clock>,
         metrics: Arc<Metrics>,
         outbox: Arc<Outbox<M>>,
+        image: MetadataImage,
     ) -> Arc<Self> {
         let (waiting, uncommitted) = Default::default();
         let inner = Inner { phase: Phase::Loading, waiting, next_ticket: 0, uncommitted };
         let deadline = AtomicU64::new(u64::MAX);
-        Arc::new(Self { partition, epoch, clock, metrics, inner: Mutex::new(inner), outbox, deadline })
+        let untold = Mutex::new(Untold { image, topics: Vec::new(), is_new: false });
+        Arc::new(Self { partition, epoch, clock, metrics, inner: Mutex::new(inner), untold, outbox, deadline })
     }
 
     pub(super) fn is_of(&self, partition: &Arc<Partition>, epoch: LeaderEpoch) -> bool {
@@ -104,9 +124,37 @@ impl<M: Hosted> Host<M> {
         matches!(self.inner.lock().phase, Phase::Loading)
     }
 
-    /// Folds the log in and opens the shard. The lock is not held meanwhile.
-    pub(super) fn load(&self, machine: M, now: Now) {
-        let mut shard = Box::new(Shard::new(machine));
+    /// Keeps a change of the metadata for [`Host::follow_metadata`]: `topics` were made, changed or removed.
+    pub(super) fn note_metadata(&self, image: &MetadataImage, topics: impl Iterator<Item = Uuid>) {
+        let mut untold = self.untold.lock();
+        (untold.image, untold.is_new) = (image.clone(), true);
+        untold.topics.extend(topics);
+    }
+
+    /// Tells the machine of the changes that were noted. The coordinator's thread does so, or a request that comes
+    /// first: its client may have had a change confirmed, and must not be answered from the metadata before it.
+    pub(super) fn follow_metadata(&self, now: Now) {
+        if !self.untold.lock().is_new {
+            return;
+        }
+        // They are taken under the shard's lock, so a request that finds none left is decided after them.
+        let mut inner = self.inner.lock();
+        if matches!(inner.phase, Phase::Loading) {
+            return;
+        }
+        let (image, topics) = self.untold.lock().take();
+        if let Phase::Open(shard) = &mut inner.phase {
+            shard.decide(|machine, effects| machine.on_metadata(now, &image, &topics, effects));
+            let released = self.pump(&mut inner, now);
+            drop(inner);
+            answer::<M>(released);
+        }
+    }
+
+    /// Makes a machine of the newest metadata, folds the log in and opens the shard. The lock is not held meanwhile.
+    pub(super) fn load(&self, make: impl FnOnce(&MetadataImage) -> M, now: Now) {
+        let (image, _) = self.untold.lock().take();
+        let mut shard = Box::new(Shard::new(make(&image)));
         match load::fold(&self.partition, &mut shard) {
             Ok(log_end) => {
                 shard.open(now, log_end, self.partition.high_watermark());
@@ -137,6 +185,7 @@ impl<M: Hosted> Host<M> {
         decide: impl FnOnce(&mut M, Now, Ticket, &mut Effects<M>, T),
         told: Option<Arc<Signal>>,
     ) -> Result<Answer<M>, Refusal> {
+        self.follow_metadata(now);
         let (sender, receiver) = oneshot::channel();
         let mut inner = self.inner.lock();
         let ticket = Ticket(inner.next_ticket);

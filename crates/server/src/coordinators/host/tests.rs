@@ -22,6 +22,10 @@ use testing::ManualClock;
 
 const NOW: Now = Now { mono: Monotonic(0), wall: Timestamp(1_000) };
 
+fn groups(image: &MetadataImage) -> Groups {
+    Groups::new(Arc::new(Settings::default()), image.clone(), SeededRng::new(1))
+}
+
 /// A shard of groups whose partition is on a disk in memory.
 struct Rig {
     disk: FaultyMemDisk,
@@ -40,13 +44,14 @@ impl Rig {
         let partition = partition(&disk, &committer, 0);
         let metrics = Arc::new(Metrics::default());
         let outbox = Arc::new(Outbox::new(Arc::new(Driver::default())));
-        let host = Host::new(Arc::clone(&partition), LeaderEpoch(0), clock, Arc::clone(&metrics), outbox);
+        let image = MetadataImage::default();
+        let host = Host::new(Arc::clone(&partition), LeaderEpoch(0), clock, Arc::clone(&metrics), outbox, image);
         partition.observe(Arc::downgrade(&host) as Weak<dyn Observer>);
         Self { disk, committer, partition, host, metrics }
     }
 
     fn load(&self) {
-        self.host.load(Groups::new(Arc::new(Settings::default()), MetadataImage::default(), SeededRng::new(1)), NOW);
+        self.host.load(groups, NOW);
     }
 
     /// Commits an offset of a group without members.
@@ -91,8 +96,9 @@ impl Rig {
     fn reopened(&self) -> Arc<Host<Groups>> {
         let clock: Arc<dyn Clock> = Arc::new(ManualClock::default());
         let outbox = Arc::new(Outbox::new(Arc::new(Driver::default())));
-        let host = Host::new(Arc::clone(&self.partition), LeaderEpoch(1), clock, Arc::clone(&self.metrics), outbox);
-        host.load(Groups::new(Arc::new(Settings::default()), MetadataImage::default(), SeededRng::new(2)), NOW);
+        let (partition, metrics) = (Arc::clone(&self.partition), Arc::clone(&self.metrics));
+        let host = Host::new(partition, LeaderEpoch(1), clock, metrics, outbox, MetadataImage::default());
+        host.load(groups, NOW);
         host
     }
 

@@ -1,0 +1,46 @@
+//! Requests that reach a coordinator before its own thread has followed a change of the metadata.
+
+use super::{Driven, format};
+use protocol::messages::offset_commit_request::{
+    OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
+};
+use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestTopic};
+use std::sync::Arc;
+use storage::FaultyMemDisk;
+
+impl Driven {
+    /// Commits `offset` of the first partition of topic `t` for group `g`.
+    fn commit_offset(&mut self, offset: i64) {
+        let partitions = vec![OffsetCommitRequestPartition { committed_offset: offset, ..Default::default() }];
+        let topics = vec![OffsetCommitRequestTopic { name: "t".into(), partitions, ..Default::default() }];
+        let request = OffsetCommitRequest { group_id: "g".into(), topics, ..OffsetCommitRequest::default() };
+        assert_eq!(self.ask(8, &request, |response| response.topics[0].partitions[0].error_code), 0);
+    }
+
+    /// The offset that group `g` has committed there; -1 for none.
+    fn committed_offset(&mut self) -> i64 {
+        let topic = OffsetFetchRequestTopic { name: "t".into(), partition_indexes: vec![0], ..Default::default() };
+        let request = OffsetFetchRequest { group_id: "g".into(), topics: Some(vec![topic]), ..Default::default() };
+        self.ask(7, &request, |response| response.topics[0].partitions[0].committed_offset)
+    }
+}
+
+#[tokio::test]
+async fn a_request_does_not_overtake_a_change_of_topics_that_was_confirmed_before_it() {
+    let disk = FaultyMemDisk::new(1);
+    format(&disk, &["/d1"]);
+    let mut driven = Driven::start(Arc::new(disk), &["/d1"]);
+    driven.create("t", 1);
+    driven.create("__consumer_offsets", 1);
+    driven.node.coordinate();
+    driven.commit_offset(5);
+    assert_eq!(driven.committed_offset(), 5);
+
+    // From here on the coordinators' thread does not run.
+    driven.delete("t");
+    driven.create("t", 1);
+    assert_eq!(driven.committed_offset(), -1, "a consumer would skip five records of the new topic");
+    driven.commit_offset(2);
+    driven.node.coordinate();
+    assert_eq!(driven.committed_offset(), 2, "the deletion is followed once");
+}
