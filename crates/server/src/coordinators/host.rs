@@ -137,18 +137,11 @@ impl<M: Hosted> Host<M> {
         if !self.untold.lock().is_new {
             return;
         }
-        // They are taken under the shard's lock, so a request that finds none left is decided after them.
-        let mut inner = self.inner.lock();
-        if matches!(inner.phase, Phase::Loading) {
-            return;
-        }
-        let (image, topics) = self.untold.lock().take();
-        if let Phase::Open(shard) = &mut inner.phase {
-            shard.decide(|machine, effects| machine.on_metadata(now, &image, &topics, effects));
-            let released = self.pump(&mut inner, now);
-            drop(inner);
-            answer::<M>(released);
-        }
+        self.step(now, |machine, now, effects| {
+            // The changes are taken under the shard's lock, so a request that finds none left is decided after them.
+            let (image, topics) = self.untold.lock().take();
+            machine.on_metadata(now, &image, &topics, effects);
+        });
     }
 
     /// Makes a machine of the newest metadata, folds the log in and opens the shard. The lock is not held meanwhile.
