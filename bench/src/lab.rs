@@ -26,7 +26,7 @@ use std::process::Command;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The names of the contestants, in the order in which they take turns.
+/// The names of the contestants, in the order in which a page lists them.
 pub const CEILING: &str = "ceiling";
 /// Our node as it comes: what acks=all confirms is on disk.
 pub const THALWEG: &str = "thalweg";

@@ -1,7 +1,8 @@
-//! A case: one load on each contestant in turn, A/B/C A/B/C, so that the machine's moods hit all of them.
+//! A case: one load on each contestant in turn, round by round, so that a busy host slows all of them alike.
 
 use crate::figures::{Contest, Measure, Row};
 use crate::options::Options;
+use base::SeededRng;
 use conformance::fault::{During, Fault};
 use conformance::process::now;
 use std::rc::Rc;
@@ -53,7 +54,8 @@ pub fn interleave<C: Named>(
     let mut contests: Vec<Contest> = contestants.iter().map(|one| Contest::new(one.name())).collect();
     for number in 0..=options.rounds {
         let at = Round { number, checked: number == 1 };
-        for ((one, contest), spent) in contestants.iter().zip(&mut contests).zip(&mut spent) {
+        for place in order(contestants.len(), number) {
+            let (one, contest, spent) = (&contestants[place], &mut contests[place], &mut spent[place]);
             if number > 1 && *spent > patience {
                 continue;
             }
@@ -67,6 +69,16 @@ pub fn interleave<C: Named>(
         }
     }
     Ok(case.row(contests))
+}
+
+/// The order in which `count` contestants take round `number`. It differs between rounds, because a turn is faster or
+/// slower by the memory that the turn before it has freed. In a fixed order, one program measured 1.47 times itself.
+fn order(count: usize, number: usize) -> Vec<usize> {
+    let (mut order, mut rng) = (Vec::from_iter(0..count), SeededRng::new(number as u64));
+    for last in (1..count).rev() {
+        order.swap(last, rng.below(last as u64 + 1) as usize);
+    }
+    order
 }
 
 /// Runs rounds that last as long as they take, without a warm-up. Each contestant gets its own number of them, spread
@@ -105,5 +117,19 @@ impl Case {
             contests,
             seconds: 0.0,
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::order;
+    use std::collections::BTreeSet;
+
+    #[test]
+    fn each_contestant_takes_every_round_and_follows_each_other_one_in_some() {
+        let orders: Vec<Vec<usize>> = (0..30).map(|number| order(4, number)).collect();
+        assert!(orders.iter().all(|order| order.len() == 4 && (0..4).all(|place| order.contains(&place))));
+        let neighbours: BTreeSet<&[usize]> = orders.iter().flat_map(|order| order.windows(2)).collect();
+        assert_eq!(neighbours.len(), 4 * 3);
     }
 }
