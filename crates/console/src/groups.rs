@@ -65,7 +65,7 @@ fn journal(group: &GroupDescription) -> Result<Value, Failure> {
 }
 
 /// JSON that the coordinator has sent.
-fn read(json: &str) -> Result<Value, Failure> {
+pub(crate) fn read(json: &str) -> Result<Value, Failure> {
     let unreadable = |error| Failure::new(502, format!("the group's coordinator sent what cannot be read: {error}"));
     serde_json::from_str(json).map_err(unreadable)
 }

@@ -32,7 +32,6 @@ const HOLD: Duration = Duration::from_secs(15);
 /// nothing has no lag.
 pub(crate) async fn groups(desk: &Desk) -> Result<Vec<(ListedGroup, Option<Value>)>, Failure> {
     let groups = desk.admin.list_groups_with(&[], &[], true).await?;
-    let counted = |group: &ListedGroup| serde_json::from_str::<Value>(group.lag.as_deref()?).ok();
     let others: Vec<&ListedGroup> = groups.iter().filter(|group| group.lag.is_none()).collect();
     let known = desk.lags.borrow().as_ref().filter(|(at, _)| at.elapsed() < HOLD).map(|(_, lags)| Rc::clone(lags));
     let by_offsets = match known.filter(|lags| others.iter().all(|group| lags.contains_key(&group.id))) {
@@ -43,10 +42,19 @@ pub(crate) async fn groups(desk: &Desk) -> Result<Vec<(ListedGroup, Option<Value
             lags
         }
     };
-    let lag = |group: &ListedGroup| {
-        counted(group).or_else(|| by_offsets.get(&group.id).filter(|lag| !lag.is_null()).cloned())
+    let with_lag = |group: ListedGroup| {
+        let lag = summary_of(group.lag.as_deref(), by_offsets.get(&group.id))?;
+        Ok((group, lag))
     };
-    Ok(groups.into_iter().map(|group| (group.clone(), lag(&group))).collect())
+    groups.into_iter().map(with_lag).collect()
+}
+
+/// A group's lag: the JSON that its coordinator has `counted`, or else the summary of its offsets.
+fn summary_of(counted: Option<&str>, by_offsets: Option<&Value>) -> Result<Option<Value>, Failure> {
+    match counted {
+        Some(json) => crate::groups::read(json).map(Some),
+        None => Ok(by_offsets.filter(|lag| !lag.is_null()).cloned()),
+    }
 }
 
 /// A summary of each group; null for one that has committed nothing.
@@ -133,7 +141,14 @@ fn partition((topic, number): &Place, of: &GroupLag, member: Option<&String>, no
 
 #[cfg(test)]
 mod tests {
-    use super::{Lag, lag};
+    use super::{Lag, lag, summary_of};
+
+    #[test]
+    fn a_lag_that_cannot_be_read_is_an_error_and_not_an_absent_lag() {
+        assert!(matches!(summary_of(None, None), Ok(None)));
+        assert!(matches!(summary_of(Some(r#"{"records": 7}"#), None), Ok(Some(lag)) if lag["records"] == 7));
+        assert!(summary_of(Some(r#"{"records""#), None).is_err());
+    }
 
     #[test]
     fn no_group_is_behind_by_less_than_nothing() {
