@@ -254,10 +254,13 @@ fn walk_records(
     let base = batch.header.base_timestamp.0;
     // As in Kafka, timestamps before "none" do not count. A local, not a field, so that it stays in a register.
     let mut largest = Timestamp::NONE.0;
+    let (needs_key, timestamps) = (policy.compacted, checks.timestamp_min..=checks.timestamp_max);
     let mut check = |record: Walk| {
         let timestamp = base.wrapping_add(record.timestamp_delta);
         largest = largest.max(timestamp);
-        checks.record(&record, timestamp);
+        if (needs_key && !record.has_key) || (!timestamps.contains(&timestamp) && timestamp != Timestamp::NONE.0) {
+            checks.fail(record.index, record.has_key, timestamp);
+        }
     };
     let (payload, count) = (batch.payload(), batch.header.record_count);
     let records_bytes = match codec {
@@ -313,21 +316,13 @@ impl<'p> Checks<'p> {
         }
     }
 
-    #[inline]
-    fn record(&mut self, record: &Walk, timestamp: i64) {
-        let out_of_range = timestamp < self.timestamp_min || timestamp > self.timestamp_max;
-        if (self.policy.compacted && !record.has_key) || (out_of_range && timestamp != Timestamp::NONE.0) {
-            self.fail(record, timestamp);
-        }
-    }
-
     /// One error a record, and a missing key comes first, as in Kafka. The words are Kafka's: programs look for them.
     #[cold]
-    fn fail(&mut self, record: &Walk, timestamp: i64) {
-        let (code, why) = if self.policy.compacted && !record.has_key {
+    fn fail(&mut self, index: i32, has_key: bool, timestamp: i64) {
+        let (code, why) = if self.policy.compacted && !has_key {
             (ErrorCode::InvalidRecord, "Compacted topic cannot accept message without key".to_owned())
         } else {
-            let (index, min, max) = (record.index, self.timestamp_min, self.timestamp_max);
+            let (min, max) = (self.timestamp_min, self.timestamp_max);
             let why = format!(
                 "Timestamp {timestamp} of message with offset {index} is out of range. The timestamp should be within [{min}, {max}]"
             );
@@ -338,7 +333,7 @@ impl<'p> Checks<'p> {
             self.code = Some(code);
         }
         if self.errors.len() < RECORD_ERRORS_MAX {
-            self.errors.push((u32::try_from(record.index).unwrap_or(0), why));
+            self.errors.push((u32::try_from(index).unwrap_or(0), why));
         }
     }
 

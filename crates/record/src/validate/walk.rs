@@ -10,6 +10,7 @@ pub(super) const WINDOW: usize = 16 * 1024;
 const VARINT_MAX: usize = 10;
 
 /// The facts about each record that the walk passes on.
+#[derive(Debug, PartialEq, Eq)]
 pub(super) struct Walk {
     pub(super) index: i32,
     pub(super) timestamp_delta: i64,
@@ -47,76 +48,61 @@ const NEGATIVE: &str = "a negative length";
 pub(super) fn slice(payload: &[u8], count: i32, mut each: impl FnMut(Walk)) -> Result<(), (i32, Fault)> {
     let mut rest = payload;
     for index in 0..count {
-        let malformed = |what| (index, Fault::Malformed(what));
-        let (body, after) = match short_length(rest) {
-            Some(split) => split,
-            None => any_length(rest).map_err(malformed)?,
-        };
-        rest = after;
-        body_of(body, index, &mut each).map_err(malformed)?;
+        // `each` is called in two places, so that the common case never goes through memory. That would cost three
+        // times as much as reading the record.
+        if let Some((walk, after)) = common(rest, index) {
+            each(walk);
+            rest = after;
+        } else {
+            let (walk, after) = any_with_length(rest, index).map_err(|what| (index, Fault::Malformed(what)))?;
+            each(walk);
+            rest = after;
+        }
     }
     if rest.is_empty() { Ok(()) } else { Err((count, Fault::Malformed(AFTER_LAST))) }
 }
 
+/// Reads the record at the start of `bytes` if it is like most: no headers, and no number over 3 bytes. Returns the
+/// bytes after it, too. `None` for any other record, sound or not, which [`any`] then tells apart.
+///
+/// The numbers are read from arrays, which need no bounds checks. An array may reach into the next record, but fields
+/// that do so fail the last comparison.
 #[inline(always)]
-fn short_length(bytes: &[u8]) -> Option<(&[u8], &[u8])> {
-    let (zigzag, at) = short(bytes, 0)?;
-    let (_, rest) = bytes.split_at_checked(at)?;
-    if zigzag & 1 == 0 { rest.split_at_checked(zigzag as usize >> 1) } else { None }
-}
-
-#[cold]
-fn any_length(bytes: &[u8]) -> Result<(&[u8], &[u8]), &'static str> {
-    let mut fields = Fields(bytes);
-    let length = usize::try_from(fields.int()?).map_err(|_| NEGATIVE)?;
-    let body = fields.take(length)?;
-    Ok((body, fields.0))
-}
-
-/// Walks over a record without its length. Calls `each` in two places, so that the common case never goes through
-/// memory: a [`Walk`] that does costs three times what reading it costs.
-#[inline(always)]
-fn body_of(body: &[u8], index: i32, each: &mut impl FnMut(Walk)) -> Result<(), &'static str> {
-    match common(body, index) {
-        Some(walk) => each(walk),
-        None => each(any(body, index)?),
-    }
-    Ok(())
-}
-
-/// The record that most records are: no headers, no number over 3 bytes. `None` for any other, sound or not, which
-/// [`any`] then tells apart.
-#[inline(always)]
-fn common(body: &[u8], index: i32) -> Option<Walk> {
-    let (timestamp, at) = short(body, 1)?;
-    let (offset, at) = short(body, at)?;
-    let (key, at) = short(body, at)?;
-    let at = after(body, key, at)?;
-    let (value, at) = short(body, at)?;
-    let at = after(body, value, at)?;
-    let (headers, at) = short(body, at)?;
-    if headers != 0 || at != body.len() || offset != index.cast_unsigned() << 1 {
+fn common(bytes: &[u8], index: i32) -> Option<(Walk, &[u8])> {
+    let head: &[u8; 16] = bytes.first_chunk()?;
+    let (length, body) = short(head, 0)?;
+    let (timestamp, at) = short(head, body + 1)?;
+    let (offset, at) = short(head, at)?;
+    let (key, at) = short(head, at)?;
+    let (record, after) = bytes.split_at_checked(body + len_of(length)?)?;
+    let value_at = at + nullable_len_of(key)?;
+    let (value, at) = short(bytes.get(value_at..)?.first_chunk::<3>()?, 0)?;
+    let headers_at = value_at.wrapping_add(at).wrapping_add(nullable_len_of(value)?);
+    if offset != index.cast_unsigned() << 1 || record.get(headers_at..)? != [0] {
         return None;
     }
     let timestamp_delta = i64::from(timestamp >> 1) ^ -i64::from(timestamp & 1);
-    Some(Walk { index, timestamp_delta, has_key: key != ZIGZAG_NULL })
+    Some((Walk { index, timestamp_delta, has_key: key != ZIGZAG_NULL }, after))
 }
 
 /// -1 in zigzag.
 const ZIGZAG_NULL: u32 = 1;
 
-/// Where bytes end that begin at `at` and have this length in zigzag; the end may be past the record's.
+/// A length in zigzag as a number of bytes; `None` when it is negative.
 #[inline(always)]
-fn after(body: &[u8], zigzag: u32, at: usize) -> Option<usize> {
-    if zigzag == ZIGZAG_NULL {
-        return Some(at);
-    }
-    (zigzag & 1 == 0 && at <= body.len()).then(|| at + (zigzag as usize >> 1))
+fn len_of(zigzag: u32) -> Option<usize> {
+    (zigzag & 1 == 0).then_some(zigzag as usize >> 1)
+}
+
+/// As [`len_of`], where -1 stands for null and takes no bytes.
+#[inline(always)]
+fn nullable_len_of(zigzag: u32) -> Option<usize> {
+    (zigzag & 1 == 0 || zigzag == ZIGZAG_NULL).then_some(zigzag as usize >> 1)
 }
 
 /// A varint of at most 3 bytes, still in zigzag, and where it ends.
 #[inline(always)]
-fn short(bytes: &[u8], at: usize) -> Option<(u32, usize)> {
+fn short<const N: usize>(bytes: &[u8; N], at: usize) -> Option<(u32, usize)> {
     let first = u32::from(*bytes.get(at)?);
     if first < 0x80 {
         return Some((first, at + 1));
@@ -129,7 +115,16 @@ fn short(bytes: &[u8], at: usize) -> Option<(u32, usize)> {
     (third < 0x80).then_some((first & 0x7f | (second & 0x7f) << 7 | third << 14, at + 3))
 }
 
+/// Reads the record at the start of `bytes`, of any kind. Returns the bytes after it, too.
 #[inline(never)]
+fn any_with_length(bytes: &[u8], index: i32) -> Result<(Walk, &[u8]), &'static str> {
+    let mut fields = Fields(bytes);
+    let length = usize::try_from(fields.int()?).map_err(|_| NEGATIVE)?;
+    let body = fields.take(length)?;
+    Ok((any(body, index)?, fields.0))
+}
+
+/// Reads a record without its length.
 fn any(body: &[u8], index: i32) -> Result<Walk, &'static str> {
     let mut fields = Fields(body);
     fields.take(1)?;
@@ -190,6 +185,14 @@ impl Stream<'_, '_> {
     }
 
     fn record(&mut self, index: i32, each: &mut impl FnMut(Walk)) -> Result<(), Fault> {
+        let bytes = &self.window[self.from..self.to];
+        if let Some((walk, after)) = common(bytes, index)
+            && bytes.len() - after.len() <= self.limits.record
+        {
+            each(walk);
+            self.from = self.to - after.len();
+            return Ok(());
+        }
         self.left = usize::MAX;
         let length = usize::try_from(self.int()?).map_err(|_| NEGATIVE)?;
         if length > self.limits.record {
@@ -197,7 +200,7 @@ impl Stream<'_, '_> {
         }
         // Most records are whole in the window: those are walked as a slice is.
         if let Some(body) = self.window[self.from..self.to].get(..length) {
-            body_of(body, index, each)?;
+            each(any(body, index)?);
             self.from += length;
             return Ok(());
         }
@@ -299,5 +302,47 @@ impl Stream<'_, '_> {
 
     fn at_end(&mut self) -> Result<bool, Fault> {
         Ok(self.from == self.to && !self.fill()?)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{any_with_length, common};
+    use crate::varint::put_i32;
+    use proptest::prelude::*;
+
+    /// A record without headers, followed by bytes that belong to others. A length of -1 stands for null.
+    fn record(timestamp_delta: i32, index: i32, lengths: [i32; 2], following: &[u8]) -> Vec<u8> {
+        let (mut body, mut bytes) = (vec![0], Vec::new());
+        put_i32(&mut body, timestamp_delta);
+        put_i32(&mut body, index);
+        for length in lengths {
+            put_i32(&mut body, length);
+            body.resize(body.len() + usize::try_from(length).unwrap_or(0), 0);
+        }
+        body.push(0);
+        put_i32(&mut bytes, i32::try_from(body.len()).unwrap());
+        [&bytes, &body, following].concat()
+    }
+
+    proptest! {
+        #[test]
+        fn s17_the_short_way_reads_only_sound_records_and_reads_them_as_the_long_way(
+            timestamp_delta in -20_000..20_000,
+            index in 0..20_000,
+            lengths in proptest::array::uniform2(prop_oneof![-1..4, 0..20_000]),
+            following in proptest::collection::vec(0_u8..3, 16),
+        ) {
+            let sound = record(timestamp_delta, index, lengths, &following);
+            prop_assert!(common(&sound, index).is_some());
+            let framing = (0..12).chain(sound.len() - 20..sound.len() - 16);
+            for (at, flipped) in framing.flat_map(|at| [0, 1, 2, 4, 0x80].map(|bits| (at, bits))) {
+                let mut bytes = sound.clone();
+                bytes[at] ^= flipped;
+                if let Some(short) = common(&bytes, index) {
+                    prop_assert_eq!(Ok(short), any_with_length(&bytes, index));
+                }
+            }
+        }
     }
 }
