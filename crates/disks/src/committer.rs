@@ -40,6 +40,8 @@ pub trait Commit: Send + Sync {
 #[derive(Default)]
 struct Queue {
     dirty: Vec<Arc<dyn Commit>>,
+    /// See [`Committer::is_awaited`].
+    is_awaited: bool,
     /// Those that nobody waits for, and when their commit is due.
     later: Vec<Arc<dyn Commit>>,
     due: Option<Monotonic>,
@@ -113,6 +115,7 @@ impl Queue {
 
     fn take(&mut self, now: Monotonic) -> Vec<Arc<dyn Commit>> {
         let mut members = std::mem::take(&mut self.dirty);
+        self.is_awaited = false;
         if self.is_late(now) {
             members.append(&mut self.later);
             self.due = None;
@@ -157,7 +160,22 @@ impl Committer {
 
     /// As [`Committer::enqueue`], of several that shall not be parted by rounds.
     pub fn enqueue_all(&self, members: Vec<Arc<dyn Commit>>) {
+        self.push(members, true);
+    }
+
+    /// As [`Committer::enqueue`], of a member whose commit no request waits for, such as a follower that catches up.
+    pub fn enqueue_unawaited(&self, member: Arc<dyn Commit>) {
+        self.push(vec![member], false);
+    }
+
+    /// Whether a request waits for the next round. Background work should then let the current round end soon.
+    pub fn is_awaited(&self) -> bool {
+        self.queue.lock().is_awaited
+    }
+
+    fn push(&self, members: Vec<Arc<dyn Commit>>, is_awaited: bool) {
         let mut queue = self.queue.lock();
+        queue.is_awaited |= is_awaited && !members.is_empty();
         let wake = queue.dirty.is_empty();
         if wake {
             queue.dirty = members;

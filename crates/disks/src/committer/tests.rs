@@ -40,6 +40,19 @@ fn what_is_queued_is_committed_before_the_end() {
 }
 
 #[test]
+fn the_next_round_is_awaited_only_while_a_request_waits_for_it() {
+    let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
+    committer.enqueue_unawaited(Arc::clone(&member) as Arc<dyn Commit>);
+    assert!(!committer.is_awaited());
+    let round = committer.begin().expect("it begins at once");
+    committer.enqueue(Arc::clone(&member) as Arc<dyn Commit>);
+    committer.enqueue_unawaited(member);
+    committer.finish(round, &|_| panic!("nothing failed"));
+    assert!(committer.is_awaited());
+    assert!(committer.begin().is_some() && !committer.is_awaited());
+}
+
+#[test]
 fn r25_a_failed_sync_is_never_retried() {
     let (committer, member) = (Committer::new(Arc::new(ManualClock::default())), Arc::new(Member::default()));
     let syncs = Mutex::new(0);

@@ -39,8 +39,6 @@ const PAUSE: Duration = Duration::from_millis(50);
 const FIRST_PAUSE: Duration = Duration::from_millis(4);
 /// A throttle may be lifted meanwhile, so the copier looks again after this time.
 const THROTTLED_MAX: Duration = Duration::from_secs(1);
-/// A follower that catches up waits for its disk after this many bytes.
-const AHEAD_BYTES_MAX: usize = 3 << 20;
 
 /// The partitions to be copied from a leader, as they change.
 #[derive(Default)]
@@ -228,7 +226,7 @@ impl Copier {
         let waits = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs())) + PATIENCE;
         let (peers, line) = (Arc::clone(&self.broker.replicas.peers), Arc::clone(&self.line));
         let Ok(asked) = peers.begin(&address, &request, FETCH_VERSION, waits) else { return false };
-        if self.ahead_bytes > AHEAD_BYTES_MAX {
+        if durable::is_too_far_ahead(self.ahead_bytes, self.broker.log_dirs.iter().map(|dir| &*dir.committer)) {
             self.finish_background_commits(wanted).await;
             self.ahead_bytes = 0;
         }

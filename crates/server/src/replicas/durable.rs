@@ -8,6 +8,7 @@ use crate::broker::Broker;
 use crate::node::sync_round;
 use crate::partitions::partition::{Partition, Signal, Together};
 use base::NodeId;
+use disks::Committer;
 use std::cell::Cell;
 use std::sync::Arc;
 use storage::SyncTicket;
@@ -15,6 +16,10 @@ use tokio::time::Duration;
 
 /// How long a commit may take before the copier looks again whether the disk has failed.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
+/// A follower that catches up waits for its disk after this many bytes. Each such wait leaves the network idle.
+const AHEAD_BYTES_MAX: usize = 12 << 20;
+/// The same while requests wait for a commit of this node, which cannot begin before the follower's has ended.
+const AHEAD_OF_REQUESTS_BYTES_MAX: usize = 3 << 20;
 
 /// Which thread may sync copied records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -45,6 +50,12 @@ impl Commits {
     }
 }
 
+/// Whether a copier has to wait for its disk. It has appended `ahead_bytes` since it last did.
+pub(super) fn is_too_far_ahead<'a>(ahead_bytes: usize, mut committers: impl Iterator<Item = &'a Committer>) -> bool {
+    ahead_bytes > AHEAD_BYTES_MAX
+        || (ahead_bytes > AHEAD_OF_REQUESTS_BYTES_MAX && committers.any(Committer::is_awaited))
+}
+
 /// Waits until `partitions` have nothing left to sync.
 pub(super) async fn wait(broker: &Broker, partitions: &[Arc<Partition>], syncs: Syncs) {
     let signal = Arc::new(Signal::default());
@@ -73,5 +84,34 @@ pub(super) async fn wait(broker: &Broker, partitions: &[Arc<Partition>], syncs: 
         if told.is_err() {
             tracing::warn!("a commit of copied records takes more than 5 s");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::is_too_far_ahead;
+    use disks::{Commit, Committer};
+    use std::sync::Arc;
+    use storage::{DiskError, SyncTicket};
+    use testing::ManualClock;
+
+    struct Clean;
+
+    impl Commit for Clean {
+        fn ticket(&self, _: &Committer) -> Result<Option<SyncTicket>, DiskError> {
+            Ok(None)
+        }
+        fn synced(self: Arc<Self>, _: &SyncTicket) {}
+        fn failed(&self, _: &Committer, _: &DiskError) {}
+    }
+
+    #[test]
+    fn a_follower_that_catches_up_waits_for_its_disk_sooner_while_requests_wait_for_a_commit() {
+        let committer = Committer::new(Arc::new(ManualClock::default()));
+        let waits = || [3, 4, 13].map(|mebibytes| is_too_far_ahead(mebibytes << 20, [&committer].into_iter()));
+        committer.enqueue_unawaited(Arc::new(Clean));
+        assert_eq!(waits(), [false, false, true]);
+        committer.enqueue(Arc::new(Clean));
+        assert_eq!(waits(), [false, true, true]);
     }
 }

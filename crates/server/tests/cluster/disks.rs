@@ -98,5 +98,5 @@ async fn a_follower_that_catches_up_stays_within_a_few_megabytes_of_its_disk() {
     cluster.wait_ready().await;
     cluster.wait_in_sync("t", 3).await;
     let ahead_max = disk.ahead_max.load(Ordering::Relaxed);
-    assert!((1..=4 << 20).contains(&ahead_max), "{ahead_max} bytes");
+    assert!((1..=13 << 20).contains(&ahead_max), "{ahead_max} bytes");
 }

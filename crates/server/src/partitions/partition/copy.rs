@@ -3,6 +3,7 @@
 use super::append::append_refusal;
 use super::{Partition, Queued, offline, wake};
 use base::{ErrorCode, LeaderEpoch, Offset, Refusal, Timestamp};
+use disks::Commit;
 use record::{BatchHeader, Batches};
 use std::sync::Arc;
 use storage::{AppendError, DiskError, Log, LogError};
@@ -84,9 +85,11 @@ impl Partition {
         state.wanted_start = state.wanted_start.max(start);
         // The copier asks for a commit itself, unless it is catching up. Then the commit begins here, at once: small
         // rounds keep the disk free for others.
-        let enqueue = if state.replica.fetch_from() == end { state.queue(Queued::Now) } else { Queued::No };
+        let enqueues = state.replica.fetch_from() == end && state.queue(Queued::Now) == Queued::Now;
         drop(state);
-        self.enqueue(enqueue);
+        if enqueues {
+            self.home.load().committer.enqueue_unawaited(Arc::clone(self) as Arc<dyn Commit>);
+        }
         wake(woken);
         Ok(end > before)
     }
