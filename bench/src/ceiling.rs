@@ -7,6 +7,7 @@
 
 mod events;
 mod log;
+pub mod replicas;
 mod session;
 mod threads;
 

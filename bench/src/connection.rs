@@ -140,7 +140,7 @@ impl Connection {
 
 /// Connects without the pacing that the system's congestion control may bring. BBR's timer costs several times the
 /// sending itself. Here the load would pay for it, and the broker would wait for the load.
-fn connect(address: &str) -> std::io::Result<TcpStream> {
+pub fn connect(address: &str) -> std::io::Result<TcpStream> {
     let mut addresses = address.to_socket_addrs()?.filter(std::net::SocketAddr::is_ipv4);
     let address = addresses.next().ok_or(std::io::ErrorKind::AddrNotAvailable)?;
     let socket = rustix::net::socket(AddressFamily::INET, SocketType::STREAM, None)?;

@@ -103,6 +103,8 @@ pub const P99_BESIDE_FOLLOWER: Figure = lower("p99 beside a bare follower", "us"
 pub const P99_BESIDE_RELAY: Figure = lower("p99 beside a bare relay", "us");
 /// The rate of that process.
 pub const RATE_OF_RELAY: Figure = higher("rate of a bare relay", "MB/s");
+/// The rate of three threads that replicate batches over loopback and sync them, without a broker.
+pub const RATE_OF_REPLICAS: Figure = higher("rate of bare replicas", "MB/s");
 /// From a producer to a consumer that waits for its records.
 pub const P99_TAILING: Figure = lower("producer to consumer p99", "us");
 /// The same while the node does something large for another client.

@@ -4,10 +4,11 @@
 use super::ingest::fdatasync;
 use super::{Done, Entry};
 use crate::admin;
+use crate::ceiling;
 use crate::cluster::{Cluster, NODES};
 use crate::figures::{
     CATCH_UP, Contest, FDATASYNC, IDLE, MAKING, MEMORY, Measure, P50, P99, P99_BESIDE, P99_BESIDE_FOLLOWER, RATE,
-    RELED, Row, SLOWEST_PRODUCE,
+    RATE_OF_REPLICAS, RELED, Row, SLOWEST_PRODUCE,
 };
 use crate::lab::{CEILING, KAFKA, Lab, Ours, THALWEG, await_folders};
 use crate::load::bystander::{beside, one_record, pause};
@@ -76,14 +77,15 @@ impl Stream {
             name: self.name.to_owned(),
             load: format!(
                 "batches of {kib} KiB, one connection, {depth} in flight. The ceiling is the disk: three threads with a file each \
-                 write {depth} batches and sync them, again and again; its p50 is that of one such round"
+                 write {depth} batches and sync them, again and again; its p50 is that of one such round. The bare \
+                 replicas do the same with batches that one of them receives over loopback and passes on"
             ),
             promise: PROMISE,
         };
         let mut disk = Contest::new(CEILING);
         let mut row = interleave(lab.options, case, &lab.clusters(Ours::Both)?, |on, round| {
             if on.name == THALWEG && round.number > 0 {
-                disk.add(self.on_the_disk(lab)?);
+                disk.add(self.on_the_disk(lab)?.with(RATE_OF_REPLICAS, self.of_bare_replicas(lab)?));
             }
             self.round(lab, on, round)
         })?;
@@ -110,6 +112,14 @@ impl Stream {
         let memory_mib = on.memory_mib()?;
         delete(on, &topic)?;
         Ok(Done { counts, seconds, cpu_seconds, memory_mib }.transfer())
+    }
+
+    /// The rate of three replicas without a broker, in MB/s.
+    fn of_bare_replicas(self, lab: &Lab<'_>) -> Result<f64, Fault> {
+        let paths = NODES.map(|id| lab.scene.path(&format!("replica-{id}")));
+        let until = Until::new(lab.options.time, lab.options.bytes_max() / 3);
+        let counts = ceiling::replicas::replicate(&paths, self.batch_bytes, self.depth, &until)?;
+        Ok(counts.bytes as f64 * 1e3 / counts.latencies.iter().sum::<u64>() as f64)
     }
 
     /// The rate at which the disk takes three synced copies.

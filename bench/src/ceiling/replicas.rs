@@ -1,0 +1,102 @@
+//! Three synced copies that travel as replicated batches do, without a broker: no protocol, no checks, no indexes.
+//!
+//! A producer sends a round of batches over loopback. The leader writes them, sends them on to two followers and syncs.
+//! Each follower writes and syncs them too. The producer gets its answer when all three have.
+
+use crate::connection::{UNPACED, connect};
+use crate::load::counts::{Counts, Until};
+use conformance::fault::{During, Fault};
+use conformance::process::now;
+use std::fs::File;
+use std::io::{self, ErrorKind, Read, Write};
+use std::net::{TcpListener, TcpStream};
+use std::os::unix::fs::FileExt;
+use std::path::PathBuf;
+
+/// Runs rounds of `depth` batches until `until`, and counts each round as a request. `paths` are the three copies,
+/// which are removed afterwards.
+pub fn replicate(paths: &[PathBuf; 3], batch_bytes: usize, depth: usize, until: &Until) -> Result<Counts, Fault> {
+    let create = |path: &PathBuf| {
+        File::options().read(true).write(true).create(true).truncate(true).open(path).during(path.display())
+    };
+    let (own, first, second) = (create(&paths[0])?, create(&paths[1])?, create(&paths[2])?);
+    let ((mut producer, produced), (to_first, at_first), (to_second, at_second)) = (link()?, link()?, link()?);
+    let round_bytes = batch_bytes * depth;
+    let counts = std::thread::scope(|scope| {
+        let replicas = [
+            scope.spawn(|| keep(&own, produced, &mut [to_first, to_second], round_bytes)),
+            scope.spawn(|| keep(&first, at_first, &mut [], round_bytes)),
+            scope.spawn(|| keep(&second, at_second, &mut [], round_bytes)),
+        ];
+        let counts = produce(&mut producer, batch_bytes, depth, until);
+        drop(producer);
+        for replica in replicas {
+            replica.join().map_err(|_| Fault::Failed("a bare replica's thread panicked".to_owned()))??;
+        }
+        Ok::<_, Fault>(counts?)
+    })?;
+    paths.iter().try_for_each(|path| std::fs::remove_file(path).during(path.display()))?;
+    Ok(counts)
+}
+
+/// Both ends of a connection over loopback.
+fn link() -> io::Result<(TcpStream, TcpStream)> {
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    rustix::net::sockopt::set_tcp_congestion(&listener, UNPACED)?;
+    let ends = (connect(&listener.local_addr()?.to_string())?, listener.accept()?.0);
+    ends.0.set_nodelay(true).and_then(|()| ends.1.set_nodelay(true))?;
+    Ok(ends)
+}
+
+fn produce(leader: &mut TcpStream, batch_bytes: usize, depth: usize, until: &Until) -> io::Result<Counts> {
+    let (batch, mut counts) = (vec![1; batch_bytes], Counts::default());
+    while !until.is_over(now(), counts.bytes) {
+        let sent = now();
+        (0..depth).try_for_each(|_| leader.write_all(&batch))?;
+        leader.read_exact(&mut [0])?;
+        counts.add(batch_bytes * depth, now() - sent);
+    }
+    Ok(counts)
+}
+
+/// A replica: it keeps the rounds that come from `source` until that closes, and passes them on to its `followers`.
+fn keep(file: &File, mut source: TcpStream, followers: &mut [TcpStream], round_bytes: usize) -> io::Result<()> {
+    let (mut round, mut end) = (vec![0; round_bytes], 0);
+    loop {
+        match source.read_exact(&mut round) {
+            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
+            read => read?,
+        }
+        file.write_all_at(&round, end)?;
+        let from = end;
+        end += round_bytes as u64;
+        for follower in &*followers {
+            let mut sent = from;
+            while sent < end {
+                let left = (end - sent) as usize;
+                if rustix::fs::sendfile(follower, file, Some(&mut sent), left)? == 0 {
+                    return Err(ErrorKind::UnexpectedEof.into());
+                }
+            }
+        }
+        file.sync_data()?;
+        followers.iter_mut().try_for_each(|follower| follower.read_exact(&mut [0]))?;
+        source.write_all(&[0])?;
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::replicate;
+    use crate::load::counts::Until;
+    use conformance::process::CLIENT_DEADLINE;
+
+    #[test]
+    fn bare_replicas_take_whole_rounds_and_leave_no_files() {
+        let name = |id| format!("thalweg-bare-replica-{}-{id}", std::process::id());
+        let paths = [1, 2, 3].map(|id| std::env::temp_dir().join(name(id)));
+        let counts = replicate(&paths, 1_000, 5, &Until::new(CLIENT_DEADLINE, 12_000)).unwrap();
+        assert_eq!((counts.requests, counts.bytes), (3, 15_000));
+        assert!(!paths.iter().any(|path| path.exists()));
+    }
+}
