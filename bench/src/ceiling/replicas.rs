@@ -1,7 +1,7 @@
 //! Three synced copies that travel as replicated batches do, without a broker: no protocol, no checks, no indexes.
 //!
-//! A producer sends a round of batches over loopback. The leader writes them, sends them on to two followers and syncs.
-//! Each follower writes and syncs them too. The producer gets its answer when all three have.
+//! A producer sends a round of batches over loopback. The leader writes them, sends them on to two followers and
+//! syncs. Each follower writes and syncs them too. The producer gets its answer when all three have.
 
 use crate::connection::{UNPACED, connect};
 use crate::load::counts::{Counts, Until};

@@ -2,8 +2,8 @@
 //!
 //! Under fsync a follower asks for what follows the records that are on its disk, so that the leader may count on them.
 //! So each round ends with one commit for all that it has brought. A follower that catches up leaves that commit to
-//! the background, and waits for it only after every few megabytes. Without that bound the rounds of its log dir would
-//! grow for as long as the network is faster than the disk.
+//! the background, and waits for it only when [`durable::is_too_far_ahead`] says so. Without that bound the rounds of
+//! its log dir would grow for as long as the network is faster than the disk.
 //!
 //! A fetch may wait at the leader for `replica.fetch.wait.max.ms`. When there is another partition to copy meanwhile,
 //! the copier ends that wait with a nudge (`crates/server/src/api/records/fetch/followers.rs`).
