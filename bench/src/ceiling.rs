@@ -6,6 +6,7 @@
 //! limits, one log file a partition: it is a measuring device and must never meet anything but our loads.
 
 mod events;
+pub mod follower;
 mod log;
 pub mod replicas;
 mod session;

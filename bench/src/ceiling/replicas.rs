@@ -1,34 +1,50 @@
-//! Three synced copies that travel as replicated batches do, without a broker: no protocol, no checks, no indexes.
+//! Three synced copies that travel as replicated batches do, without a broker: no protocol and no indexes.
 //!
-//! A producer sends a round of batches over loopback. The leader writes them, sends them on to two followers and
-//! syncs. Each follower writes and syncs them too. The producer gets its answer when all three have.
+//! A producer sends a round of batches over loopback. The leader validates and writes them, sends them on to two
+//! followers and syncs. Each follower verifies their checksums, and writes and syncs them too. The producer gets its
+//! answer when all three have. Any broker that speaks Kafka's protocol has to do at least this.
 
 use crate::connection::{UNPACED, connect};
 use crate::load::counts::{Counts, Until};
+use base::Timestamp;
 use conformance::fault::{During, Fault};
 use conformance::process::now;
+use record::{BatchView, ProducePolicy, Scratch, TimestampType};
 use std::fs::File;
 use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 
-/// Runs rounds of `depth` batches until `until`, and counts each round as a request. `paths` are the three copies,
+/// Takes uncompressed batches of up to 1 MiB, whatever their timestamps are.
+const POLICY: ProducePolicy = ProducePolicy {
+    batch_bytes_max: 1 << 20,
+    decompressed_bytes_max: 1 << 20,
+    decompressed_total_max: 1 << 20,
+    timestamp_type: TimestampType::CreateTime,
+    timestamp_before_ms_max: i64::MAX,
+    timestamp_after_ms_max: i64::MAX,
+    compacted: false,
+    compression: None,
+    now: Timestamp(0),
+};
+
+/// Runs rounds of `depth` times `batch` until `until`, and counts each round as a request. `paths` are the three copies,
 /// which are removed afterwards.
-pub fn replicate(paths: &[PathBuf; 3], batch_bytes: usize, depth: usize, until: &Until) -> Result<Counts, Fault> {
+pub fn replicate(paths: &[PathBuf; 3], batch: &[u8], depth: usize, until: &Until) -> Result<Counts, Fault> {
     let create = |path: &PathBuf| {
         File::options().read(true).write(true).create(true).truncate(true).open(path).during(path.display())
     };
     let (own, first, second) = (create(&paths[0])?, create(&paths[1])?, create(&paths[2])?);
     let ((mut producer, produced), (to_first, at_first), (to_second, at_second)) = (link()?, link()?, link()?);
-    let round_bytes = batch_bytes * depth;
+    let sizes = (batch.len(), depth);
     let counts = std::thread::scope(|scope| {
         let replicas = [
-            scope.spawn(|| keep(&own, produced, &mut [to_first, to_second], round_bytes)),
-            scope.spawn(|| keep(&first, at_first, &mut [], round_bytes)),
-            scope.spawn(|| keep(&second, at_second, &mut [], round_bytes)),
+            scope.spawn(|| keep(&own, produced, &mut [to_first, to_second], sizes)),
+            scope.spawn(|| keep(&first, at_first, &mut [], sizes)),
+            scope.spawn(|| keep(&second, at_second, &mut [], sizes)),
         ];
-        let counts = produce(&mut producer, batch_bytes, depth, until);
+        let counts = produce(&mut producer, batch, depth, until);
         drop(producer);
         for replica in replicas {
             replica.join().map_err(|_| Fault::Failed("a bare replica's thread panicked".to_owned()))??;
@@ -48,28 +64,42 @@ fn link() -> io::Result<(TcpStream, TcpStream)> {
     Ok(ends)
 }
 
-fn produce(leader: &mut TcpStream, batch_bytes: usize, depth: usize, until: &Until) -> io::Result<Counts> {
-    let (batch, mut counts) = (vec![1; batch_bytes], Counts::default());
+fn produce(leader: &mut TcpStream, batch: &[u8], depth: usize, until: &Until) -> io::Result<Counts> {
+    let mut counts = Counts::default();
     while !until.is_over(now(), counts.bytes) {
         let sent = now();
-        (0..depth).try_for_each(|_| leader.write_all(&batch))?;
+        (0..depth).try_for_each(|_| leader.write_all(batch))?;
         leader.read_exact(&mut [0])?;
-        counts.add(batch_bytes * depth, now() - sent);
+        counts.add(batch.len() * depth, now() - sent);
     }
     Ok(counts)
 }
 
 /// A replica: it keeps the rounds that come from `source` until that closes, and passes them on to its `followers`.
-fn keep(file: &File, mut source: TcpStream, followers: &mut [TcpStream], round_bytes: usize) -> io::Result<()> {
-    let (mut round, mut end) = (vec![0; round_bytes], 0);
+fn keep(
+    file: &File,
+    mut source: TcpStream,
+    followers: &mut [TcpStream],
+    (batch_bytes, depth): (usize, usize),
+) -> io::Result<()> {
+    let (mut round, mut end, mut scratch) = (vec![0; batch_bytes * depth], 0, Scratch::default());
     loop {
-        match source.read_exact(&mut round) {
-            Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
-            read => read?,
+        for batch in round.chunks_mut(batch_bytes) {
+            match source.read_exact(batch) {
+                Err(error) if error.kind() == ErrorKind::UnexpectedEof => return Ok(()),
+                read => read?,
+            }
+            let is_sound = match followers {
+                [] => BatchView::parse(batch).is_ok_and(|(batch, _)| batch.verify_crc().is_ok()),
+                _ => record::validate(batch, &POLICY, &mut scratch).is_ok(),
+            };
+            if !is_sound {
+                return Err(ErrorKind::InvalidData.into());
+            }
         }
         file.write_all_at(&round, end)?;
         let from = end;
-        end += round_bytes as u64;
+        end += round.len() as u64;
         for follower in &*followers {
             let mut sent = from;
             while sent < end {
@@ -89,14 +119,20 @@ fn keep(file: &File, mut source: TcpStream, followers: &mut [TcpStream], round_b
 mod tests {
     use super::replicate;
     use crate::load::counts::Until;
+    use crate::wire::batch;
     use conformance::process::CLIENT_DEADLINE;
 
     #[test]
-    fn bare_replicas_take_whole_rounds_and_leave_no_files() {
+    fn bare_replicas_take_whole_rounds_of_sound_batches_and_leave_no_files() {
         let name = |id| format!("thalweg-bare-replica-{}-{id}", std::process::id());
         let paths = [1, 2, 3].map(|id| std::env::temp_dir().join(name(id)));
-        let counts = replicate(&paths, 1_000, 5, &Until::new(CLIENT_DEADLINE, 12_000)).unwrap();
-        assert_eq!((counts.requests, counts.bytes), (3, 15_000));
+        let mut batch = batch::batch(1_000, 100);
+        let (round_bytes, until) = (5 * batch.len() as u64, Until::new(CLIENT_DEADLINE, 12 * batch.len() as u64));
+        batch[100] ^= 1;
+        assert!(replicate(&paths, &batch, 5, &until).is_err(), "a damaged batch was taken");
+        batch[100] ^= 1;
+        let counts = replicate(&paths, &batch, 5, &until).unwrap();
+        assert_eq!((counts.requests, counts.bytes), (3, 3 * round_bytes));
         assert!(!paths.iter().any(|path| path.exists()));
     }
 }

@@ -20,11 +20,8 @@ use crate::rounds::{Case, Round, interleave, take_turns};
 use crate::wire::batch;
 use conformance::fault::{During, Fault};
 use conformance::process::{CLIENT_DEADLINE, now};
-use std::io::Read;
-use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::time::Duration;
-use storage::{Disk, OpenMode, RealDisk};
 
 /// The configs of every replicated topic.
 pub(super) const TWO_IN_SYNC: &[(&str, &str)] = &[("min.insync.replicas", "2")];
@@ -33,8 +30,6 @@ const PROMISE: &str = "three replicas, min.insync.replicas=2, acks=all. `thalweg
 const PARTITIONS: i32 = 10_000;
 /// The part of one node's ingest rate that a follower is to catch up at.
 const CATCH_UP_SHARE: f64 = 0.6;
-/// Bytes that the bare follower writes back at a time. With fewer the disk does not reach that rate.
-const SLICE_BYTES: usize = 256 << 10;
 /// A cluster gets this long to finish its work before it counts as idle, and is then watched as long.
 const REST: Duration = Duration::from_secs(5);
 /// A JVM gets this much load of a case before it is measured. Three of them share two cores with their compilers.
@@ -78,7 +73,7 @@ impl Stream {
             load: format!(
                 "batches of {kib} KiB, one connection, {depth} in flight. The ceiling is the disk: three threads with a file each \
                  write {depth} batches and sync them, again and again; its p50 is that of one such round. The bare \
-                 replicas do the same with batches that one of them receives over loopback and passes on"
+                 replicas do the same with batches that one of them receives over loopback, validates and passes on"
             ),
             promise: PROMISE,
         };
@@ -118,7 +113,7 @@ impl Stream {
     fn of_bare_replicas(self, lab: &Lab<'_>) -> Result<f64, Fault> {
         let paths = NODES.map(|id| lab.scene.path(&format!("replica-{id}")));
         let until = Until::new(lab.options.time, lab.options.bytes_max() / 3);
-        let counts = ceiling::replicas::replicate(&paths, self.batch_bytes, self.depth, &until)?;
+        let counts = ceiling::replicas::replicate(&paths, &batch::batch(self.batch_bytes, 100), self.depth, &until)?;
         Ok(counts.bytes as f64 * 1e3 / counts.latencies.iter().sum::<u64>() as f64)
     }
 
@@ -196,38 +191,12 @@ fn follower_away(lab: &Lab<'_>, on: &Cluster, number: usize) -> Result<Measure, 
         Ok(now() - started)
     })?;
     delete(on, &missed)?;
-    let ((), mut control) = beside(&address, &asks, || bare_follower(lab, CATCH_UP_SHARE * megabytes / seconds))?;
+    let (bytes, rate) = (lab.options.bytes_max(), CATCH_UP_SHARE * megabytes / seconds);
+    let ((), mut control) = beside(&address, &asks, || ceiling::follower::catch_up(&lab.scene.folder, bytes, rate))?;
     delete(on, &other)?;
     let ([usual], [slow]) = (quiet[0].quantiles([0.99]), meanwhile[0].quantiles([0.99]));
     let rates = Measure::default().with(RATE, megabytes / seconds).with(CATCH_UP, megabytes / took.as_secs_f64());
     Ok(rates.with(P99, usual).with(P99_BESIDE, slow).with(P99_BESIDE_FOLLOWER, control[0].quantiles([0.99])[0]))
-}
-
-/// The least that catching up at `rate` MB/s takes, without a broker: one thread sends a file's bytes over loopback,
-/// and another writes them to the disk a slice at a time.
-fn bare_follower(lab: &Lab<'_>, rate: f64) -> Result<(), Fault> {
-    let (source, copy) = (lab.scene.path("bare-leader"), lab.scene.path("bare-follower"));
-    let (mut slice, slices) = (vec![1; SLICE_BYTES], lab.options.bytes_max() / SLICE_BYTES as u64);
-    std::fs::write(&source, &slice).during(source.display())?;
-    let file = RealDisk::default().open(&copy, OpenMode::Truncate).during(copy.display())?;
-    let listener = TcpListener::bind("127.0.0.1:0")?;
-    let (from, sender) = (std::fs::File::open(&source)?, TcpStream::connect(listener.local_addr()?)?);
-    let mut receiver = listener.accept()?.0;
-    std::thread::scope(|scope| {
-        // It ends with an error once the receiver is closed.
-        scope.spawn(move || while rustix::fs::sendfile(&sender, &from, Some(&mut 0), SLICE_BYTES).is_ok() {});
-        let started = now();
-        for position in (0..slices).map(|at| at * SLICE_BYTES as u64) {
-            let ahead = Duration::from_secs_f64(position as f64 / 1e6 / rate).saturating_sub(now() - started);
-            pause(ahead)?;
-            receiver.read_exact(&mut slice)?;
-            file.write_all_at(&[&slice], position).during(copy.display())?;
-            file.write_back(position, SLICE_BYTES as u64).during(copy.display())?;
-        }
-        drop(receiver);
-        file.sync_data().during(copy.display())
-    })?;
-    [source, copy].iter().try_for_each(|path| std::fs::remove_file(path).during(path.display()))
 }
 
 fn crowded(lab: &Lab<'_>) -> Result<Row, Fault> {

@@ -1,0 +1,40 @@
+//! The least work that catching up takes, without a broker: one thread sends a file's bytes over loopback, and another
+//! writes them to the disk a slice at a time.
+
+use crate::load::bystander::pause;
+use conformance::fault::{During, Fault};
+use conformance::process::now;
+use std::io::Read;
+use std::net::{TcpListener, TcpStream};
+use std::path::Path;
+use std::time::Duration;
+use storage::{Disk, OpenMode, RealDisk};
+
+/// Bytes that are written back at a time. With fewer the disk does not reach a follower's rate.
+const SLICE_BYTES: usize = 256 << 10;
+
+/// Copies `bytes` at `rate` MB/s to a file in `folder`, syncs it, and removes it.
+pub fn catch_up(folder: &Path, bytes: u64, rate: f64) -> Result<(), Fault> {
+    let (source, copy) = (folder.join("bare-leader"), folder.join("bare-follower"));
+    let (mut slice, slices) = (vec![1; SLICE_BYTES], bytes / SLICE_BYTES as u64);
+    std::fs::write(&source, &slice).during(source.display())?;
+    let file = RealDisk::default().open(&copy, OpenMode::Truncate).during(copy.display())?;
+    let listener = TcpListener::bind("127.0.0.1:0")?;
+    let (from, sender) = (std::fs::File::open(&source)?, TcpStream::connect(listener.local_addr()?)?);
+    let mut receiver = listener.accept()?.0;
+    std::thread::scope(|scope| {
+        // It ends with an error once the receiver is closed.
+        scope.spawn(move || while rustix::fs::sendfile(&sender, &from, Some(&mut 0), SLICE_BYTES).is_ok() {});
+        let started = now();
+        for position in (0..slices).map(|at| at * SLICE_BYTES as u64) {
+            let ahead = Duration::from_secs_f64(position as f64 / 1e6 / rate).saturating_sub(now() - started);
+            pause(ahead)?;
+            receiver.read_exact(&mut slice)?;
+            file.write_all_at(&[&slice], position).during(copy.display())?;
+            file.write_back(position, SLICE_BYTES as u64).during(copy.display())?;
+        }
+        drop(receiver);
+        file.sync_data().during(copy.display())
+    })?;
+    [source, copy].iter().try_for_each(|path| std::fs::remove_file(path).during(path.display()))
+}
