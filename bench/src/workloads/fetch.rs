@@ -129,7 +129,7 @@ fn hot_round(lab: &Lab<'_>, on: &Contestant, round: Round) -> Result<Measure, Fa
             hot
         })
     })?;
-    admin::delete(&on.address, &topic)?;
+    on.remove(&topic)?;
     let (mut hot, seconds) = (done.counts, done.seconds);
     let [p50, p99, p999] = hot.quantiles([0.5, 0.99, 0.999]);
     Ok(Measure::default()

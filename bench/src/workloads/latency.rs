@@ -57,7 +57,7 @@ fn round(lab: &Lab<'_>, on: &Contestant, at: Round, name: &str, durable: bool, b
         let records = (lab.options.time.as_secs_f64() / GAP.as_secs_f64()) as u32;
         on_schedule(&on.address, &plan, records, GAP)
     })?;
-    admin::delete(&on.address, &topic)?;
+    on.remove(&topic)?;
     let [p50, p99, p999] = done.counts.quantiles([0.5, 0.99, 0.999]);
     let requests = done.counts.requests as f64;
     Ok(Measure::default()

@@ -44,7 +44,7 @@ fn round(lab: &Lab<'_>, on: &Contestant, at: Round, name: &str, members: usize) 
         Ok(())
     })?;
     let (seconds, cpu) = ((now() - begun).as_secs_f64(), on.cpu_seconds()? - cpu);
-    admin::delete(&on.address, &topic)?;
+    on.remove(&topic)?;
     Ok(Measure::default()
         .with(RECORDS, count as f64 / seconds)
         .with(CPU_RECORDS, cpu / count as f64 * 1e6)
@@ -62,7 +62,7 @@ fn released(lab: &Lab<'_>) -> Result<Row, Fault> {
         let topic = format!("shares-released-{}", at.number);
         admin::create(&on.address, &topic, 1, &[])?;
         let mut counts = hand_on(&on.address, &topic, lab.options.time)?;
-        admin::delete(&on.address, &topic)?;
+        on.remove(&topic)?;
         let [p50, p99] = counts.quantiles([0.5, 0.99]);
         Ok(Measure::default().with(P50, p50).with(P99, p99))
     })

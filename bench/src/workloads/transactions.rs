@@ -95,7 +95,7 @@ fn round(lab: &Lab<'_>, on: &Contestant, at: Round, name: &str, producers: usize
     let batch = batch::records(1, 100);
     let alone = produce::Plan { topic: &topic, acks: -1, depth: 1, partitions: 0..1, batch: &batch };
     let mut alone = produce::pipeline(&on.address, &alone, &Until::new(GROUP_COMMITS_TIME, u64::MAX))?;
-    admin::delete(&on.address, &topic)?;
+    on.remove(&topic)?;
     let ([commit], [group_commit]) = (commits.quantiles([0.5]), alone.quantiles([0.5]));
     let [p50, p99] = done.counts.quantiles([0.5, 0.99]);
     let count = done.counts.requests as f64;
@@ -152,8 +152,8 @@ fn clean(lab: &Lab<'_>, on: &Contestant, at: Round) -> Result<Measure, Fault> {
     let (seconds, cpu) = ((now() - started).as_secs_f64(), on.cpu_seconds()? - cpu);
     let cpu = cpu - cpu_per_request * busy[0].requests as f64;
     let (memory, kept) = (usage::memory_mib(on.pid())?, size_of(&folder)?);
-    admin::delete(&on.address, &topic)?;
-    admin::delete(&on.address, &beside_it)?;
+    on.remove(&topic)?;
+    on.remove(&beside_it)?;
     let ([usual], [meanwhile]) = (quiet[0].quantiles([0.99]), busy[0].quantiles([0.99]));
     Ok(Measure::default()
         .with(CLEANING, seconds)
