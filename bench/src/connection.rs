@@ -111,6 +111,11 @@ impl Connection {
         Ok(reply)
     }
 
+    /// Reads one byte of the next reply and drops it. No reply can be read on this connection afterwards.
+    pub fn begin_reply(&mut self) -> Result<(), Fault> {
+        self.stream.read_exact(&mut [0]).during("reading a reply")
+    }
+
     /// The same without its buffer, for thousands that only wait.
     pub fn into_waiting(mut self) -> Connection {
         self.buffer = Vec::new();

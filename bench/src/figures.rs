@@ -78,10 +78,20 @@ pub const SLOWEST_PRODUCE: Figure = lower("slowest acks=all", "us");
 pub const SLOWEST_COMMIT: Figure = lower("slowest commit", "us");
 /// The same, of DescribeQuorum.
 pub const SLOWEST_DESCRIBE: Figure = lower("slowest describe", "us");
+/// The same, of a group member's heartbeats.
+pub const SLOWEST_HEARTBEAT: Figure = lower("slowest heartbeat", "us");
 /// Until all partitions of a topic have taken a batch.
 pub const MAKING: Figure = lower("making", "ms");
 /// From the request to delete a topic until its folders are gone.
 pub const REMOVING: Figure = lower("removing", "ms");
+/// From the request to delete a topic until the file system has nine tenths of its bytes free again.
+pub const FREEING: Figure = lower("space free again", "ms");
+/// Descriptors that a node holds of files without a name.
+pub const DELETED_OPEN: Figure = lower("deleted files open", "descriptors");
+/// Fetch requests of a Java consumer whose topic was deleted.
+pub const FETCHES_JAVA: Figure = lower("fetches of Java", "requests");
+/// The same, of franz-go.
+pub const FETCHES_GO: Figure = lower("fetches of franz-go", "requests");
 /// Bytes that a reader of an evicted log got.
 pub const COLD_RATE: Figure = higher("cold read", "MB/s");
 /// Until a new replica is in sync, with as much in tiered storage as on the disk.

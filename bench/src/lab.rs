@@ -232,7 +232,8 @@ impl<'a> Lab<'a> {
         Cluster::start(self.scene, name, plans, network).map(Rc::new).during(format!("starting three of {name}"))
     }
 
-    fn names(&self, ours: Ours) -> Vec<&'static str> {
+    /// The names of the nodes that take part.
+    pub fn names(&self, ours: Ours) -> Vec<&'static str> {
         let ours = match ours {
             Ours::Default | Ours::Tls => &[THALWEG][..],
             Ours::PageCache => &[THALWEG_PAGECACHE],

@@ -29,6 +29,21 @@ pub fn memory_mib(pid: u32) -> Result<f64, Fault> {
     resident_kib(pid).map(|kib| kib as f64 / 1024.0)
 }
 
+/// The number of descriptors that a process holds of files whose names are gone.
+pub fn deleted_files_open(pid: u32) -> Result<usize, Fault> {
+    let folder = format!("/proc/{pid}/fd");
+    let mut count = 0;
+    for entry in std::fs::read_dir(&folder).during(&folder)? {
+        match std::fs::read_link(entry.during(&folder)?.path()) {
+            Ok(file) => count += usize::from(file.to_string_lossy().ends_with(" (deleted)")),
+            // The process has closed it since the listing.
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {}
+            Err(error) => return Err(error).during(&folder),
+        }
+    }
+    Ok(count)
+}
+
 /// Lets this process and its children open many files: thousands of connections, and for a broker several of each of
 /// ten thousand partitions. Only root may go beyond the hard limit; others get that.
 pub fn raise_open_files() -> Result<(), Fault> {
@@ -43,7 +58,20 @@ pub fn raise_open_files() -> Result<(), Fault> {
 
 #[cfg(test)]
 mod tests {
-    use super::cpu_seconds;
+    use super::{cpu_seconds, deleted_files_open};
+    use std::process::{Command, Stdio};
+
+    #[test]
+    fn a_deleted_file_that_a_process_holds_is_counted() {
+        let path = std::env::temp_dir().join(format!("thalweg-held-{}", std::process::id()));
+        let file = std::fs::File::create(&path).unwrap();
+        let mut holder = Command::new("cat").stdin(Stdio::piped()).stdout(file).spawn().unwrap();
+        let before = deleted_files_open(holder.id()).unwrap();
+        std::fs::remove_file(&path).unwrap();
+        assert_eq!(deleted_files_open(holder.id()).unwrap(), before + 1);
+        drop(holder.stdin.take());
+        holder.wait().unwrap();
+    }
 
     #[test]
     fn a_process_that_works_uses_time_and_none_that_is_not_there() {

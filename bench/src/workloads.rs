@@ -4,6 +4,7 @@ mod acls;
 mod bystander;
 mod clients;
 mod crowd;
+mod deletion;
 mod failover;
 mod fetch;
 mod groups;
@@ -62,6 +63,7 @@ pub fn all() -> Vec<Entry> {
     all.extend(offsets::entries());
     all.extend(shares::entries());
     all.extend(bystander::entries());
+    all.extend(deletion::entries());
     all.extend(transactions::entries());
     all.extend(tiers::entries());
     all.extend(tls::entries());

@@ -86,6 +86,21 @@ pub fn await_coordinator(connection: &mut Connection, group: &str) -> Result<(),
     }
 }
 
+/// Does `work` while a group has one member. `work` gets that member's Heartbeat request. The member then leaves, which
+/// fails if it has lost its session.
+pub fn with_a_member<T>(
+    address: &str,
+    group: &str,
+    work: impl FnOnce(Vec<u8>) -> Result<T, Fault>,
+) -> Result<T, Fault> {
+    let (mut member, mut connection) = (Member::new(address, group.to_owned()), Connection::open(address)?);
+    await_coordinator(&mut connection, group)?;
+    member.join_all(&mut connection, 1, now() + STABLE_DEADLINE)?;
+    let done = work(requests::heartbeat(group, member.generation, &member.id))?;
+    member.leave(&mut connection)?;
+    Ok(done)
+}
+
 struct Member<'a> {
     address: &'a str,
     group: String,
@@ -153,12 +168,14 @@ impl<'a> Member<'a> {
                 done.commits =
                     repeat(connection, &mut request, crowd.phase, |reply| Reader::at_error(reply, error_at))?;
             }
-            _ => {
-                let error = Reader::at_error(connection.ask(&mut requests::leave_group(&self.group, &self.id))?, 8)?;
-                ensure(error == 0, || format!("LeaveGroup answered error {error}"))?;
-            }
+            _ => self.leave(connection)?,
         }
         Ok(())
+    }
+
+    fn leave(&self, connection: &mut Connection) -> Result<(), Fault> {
+        let error = Reader::at_error(connection.ask(&mut requests::leave_group(&self.group, &self.id))?, 8)?;
+        ensure(error == 0, || format!("LeaveGroup answered error {error}"))
     }
 
     /// Joins until the leader's assignment says that the group is complete.

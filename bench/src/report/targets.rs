@@ -4,6 +4,7 @@
 // tidy: table, because each row is one thing that we hold ourselves to
 
 mod cluster;
+mod topics;
 
 use super::Report;
 use crate::figures::{
@@ -53,7 +54,7 @@ use Bound::{AtLeast, AtMost};
 
 /// All of them.
 pub fn all() -> impl Iterator<Item = &'static Target> {
-    OF_ONE_NODE.iter().chain(cluster::TARGETS)
+    OF_ONE_NODE.iter().chain(topics::TARGETS).chain(cluster::TARGETS)
 }
 
 const OF_ONE_NODE: &[Target] = &[
@@ -314,6 +315,8 @@ mod tests {
             &[CLEANING_CPU, COMMIT, GROUP_COMMIT, CONNECTION, DECISION, DECISION_OF_MANY, LOADED, P99_BESIDE],
             &[OFF_RDKAFKA_READS, OFF_RDKAFKA_WRITES, OFF_JAVA_READS, OFF_JAVA_WRITES],
             &[REPLICA_OF_ONE, REPLICA_OF_FIVE, REPLICA_OF_TWENTY, P99_TAILING, P99_TAILING_BESIDE],
+            &[SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT],
+            &[FREEING, DELETED_OPEN, FETCHES_JAVA, FETCHES_GO],
             &[GAP_LED, GAP_OTHERS, ERRORS, MAKING, CATCH_UP, RELED, IDLE],
         ]
         .concat();

@@ -3,28 +3,41 @@
 use super::Entry;
 use crate::admin;
 use crate::connection::Connection;
-use crate::figures::{Figure, MAKING, Measure, P99, REMOVING, Row, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_PRODUCE};
-use crate::lab::{Contestant, Lab, Ours};
+use crate::figures::{
+    Figure, GROUP_COMMIT, MAKING, Measure, P99, REMOVING, Row, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT,
+    SLOWEST_PRODUCE,
+};
+use crate::lab::{Contestant, KAFKA, Lab, Ours, THALWEG};
 use crate::load::bystander::{Ask, beside, one_record, pause};
 use crate::load::counts::Counts;
-use crate::load::members::await_coordinator;
-use crate::rounds::{Case, interleave};
+use crate::load::members::{await_coordinator, with_a_member};
+use crate::rounds::{Case, take_turns};
 use crate::wire::requests;
 use conformance::fault::Fault;
+use conformance::peers;
 use conformance::process::now;
+use std::rc::Rc;
 
 const PARTITIONS: i32 = 10_000;
 const TOPIC: &str = "bystander";
 const CROWD: &str = "bystander-crowd";
+/// The group that commits offsets. It has no members.
 const GROUP: &str = "bystanders";
+/// The group of the member that sends heartbeats.
+const MEMBERS: &str = "bystanders-member";
 /// In the order of [`asks`].
-const SLOWEST: [Figure; 3] = [SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE];
+const SLOWEST: [Figure; 4] = [SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT];
+/// Adds 5 ms to every sync of a program. With `-D` the program keeps its process id, and with `--seccomp-bpf` its other
+/// system calls run at full speed.
+const SLOW_DISK: &str = "strace -D -f --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync,syncfs \
+    -e inject=fsync,fdatasync,syncfs:delay_exit=5ms";
 
 pub(super) fn entries() -> Vec<Entry> {
-    vec![Entry::new("bystander", "bystander", case)]
+    let usual = |lab: &Lab<'_>| case(lab, "bystander", "", &lab.nodes(Ours::Default)?);
+    vec![Entry::new("bystander", "bystander", usual), Entry::new("bystander", "bystander-slow-disk", on_a_slow_disk)]
 }
 
-fn asks() -> Vec<Ask> {
+fn asks(heartbeat: Vec<u8>) -> Vec<Ask> {
     // Correlation id, topics, name, partitions, index.
     let in_topic = 4 + 4 + 2 + TOPIC.len() + 4 + 4;
     let commit = requests::offset_commit(GROUP, -1, "", TOPIC, 1);
@@ -34,43 +47,57 @@ fn asks() -> Vec<Ask> {
         Ask { name: "OffsetCommit", request: commit, error_at: 4 + in_topic },
         // Correlation id and tags.
         Ask { name: "DescribeQuorum", request: requests::describe_quorum(), error_at: 5 },
+        // Correlation id and throttle time.
+        Ask { name: "Heartbeat", request: heartbeat, error_at: 8 },
     ]
 }
 
-fn case(lab: &Lab<'_>) -> Result<Row, Fault> {
-    let contestants = lab.nodes(Ours::Default)?;
-    for on in &contestants {
+/// Only our node takes part. Kafka syncs a file for each new partition, so a round would take it minutes.
+fn on_a_slow_disk(lab: &Lab<'_>) -> Result<Row, Fault> {
+    peers::debian("strace", "--version")?;
+    let wrapper: Vec<String> = SLOW_DISK.split_whitespace().map(str::to_owned).collect();
+    let node = lab.start(THALWEG, &lab.plan(THALWEG)?.started_through(&wrapper))?;
+    case(lab, "bystander-slow-disk", ". strace adds 5 ms to every sync", &[Rc::new(node)])
+}
+
+/// `disk` ends the description of the load.
+fn case(lab: &Lab<'_>, name: &str, disk: &str, contestants: &[Rc<Contestant>]) -> Result<Row, Fault> {
+    for on in contestants {
         admin::create(&on.address, TOPIC, 1, on.flushed)?;
         await_coordinator(&mut Connection::open(&on.address)?, GROUP)?;
     }
     let case = Case {
         workload: "bystander",
-        name: "bystander".to_owned(),
+        name: name.to_owned(),
         load: format!(
-            "the slowest answer of three clients (acks=all of 200 B, commits, DescribeQuorum; 1 in flight each) while a topic of \
-             {PARTITIONS} partitions is made, deleted and removed from the disk; p99 is that of acks=all without it"
+            "the slowest answer of four clients (acks=all of 200 B, commits, DescribeQuorum, a member's heartbeats; 1 in flight \
+             each) while a topic of {PARTITIONS} partitions is made, deleted and removed from the disk; p99 is that of acks=all \
+             without it. `one acks=all` is the median of a producer that is alone, which waits for one sync{disk}"
         ),
         promise: super::ON_DISK,
     };
-    interleave(lab.options, case, &contestants, |on, _| round(lab, on))
+    let rounds = |on: &Contestant| if on.name == KAFKA { 1 } else { lab.options.rounds };
+    take_turns(case, contestants, rounds, |on, _| {
+        with_a_member(&on.address, MEMBERS, |heartbeat| round(lab, on, &asks(heartbeat)))
+    })
 }
 
-fn round(lab: &Lab<'_>, on: &Contestant) -> Result<Measure, Fault> {
-    let asks = asks();
-    let ((), mut quiet) = beside(&on.address, &asks, || pause(lab.options.time))?;
-    let [usual] = quiet[0].quantiles([0.99]);
-    let (making, made) = timed_beside(on, &asks, || {
+fn round(lab: &Lab<'_>, on: &Contestant, asks: &[Ask]) -> Result<Measure, Fault> {
+    let ((), mut quiet) = beside(&on.address, asks, || pause(lab.options.time))?;
+    let ((), mut alone) = beside(&on.address, &[one_record(TOPIC)], || pause(lab.options.time))?;
+    let ([p99], [sync]) = (quiet[0].quantiles([0.99]), alone[0].quantiles([0.5]));
+    let (making, made) = timed_beside(on, asks, || {
         admin::create_empty(&on.address, CROWD, PARTITIONS, &[])?;
         on.await_folders(CROWD, |count| count == PARTITIONS as usize)
     })?;
-    let (removing, removed) = timed_beside(on, &asks, || {
+    let (removing, removed) = timed_beside(on, asks, || {
         admin::delete(&on.address, CROWD)?;
         on.await_folders(CROWD, |count| count == 0)
     })?;
-    let mut measure = Measure::default().with(P99, usual).with(MAKING, making).with(REMOVING, removing);
+    let mut measure =
+        Measure::default().with(GROUP_COMMIT, sync).with(P99, p99).with(MAKING, making).with(REMOVING, removing);
     for (figure, (mut made, mut removed)) in SLOWEST.into_iter().zip(made.into_iter().zip(removed)) {
         let ([made], [removed]) = (made.quantiles([1.0]), removed.quantiles([1.0]));
-        println!("    {}: {} {made:.0} us while made, {removed:.0} us while deleted", on.name, figure.name);
         measure = measure.with(figure, made.max(removed));
     }
     Ok(measure)

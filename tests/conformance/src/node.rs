@@ -38,7 +38,7 @@ pub struct Plan {
     pub host: String,
     /// Another build of Thalweg than the rig's.
     pub program: Option<PathBuf>,
-    /// The words before the program, for a process on another machine than the rig's.
+    /// The words before the program: a wrapper that traces it, or that starts it on another machine.
     through: Vec<String>,
     /// Where clients connect.
     pub port: u16,
@@ -128,8 +128,14 @@ impl Plan {
     #[must_use]
     pub fn on_machine(mut self, host: &str, through: &[String]) -> Plan {
         host.clone_into(&mut self.host);
-        self.through = through.to_vec();
-        self.with("thalweg.insecure.listeners", "true")
+        self.started_through(through).with("thalweg.insecure.listeners", "true")
+    }
+
+    /// Started by a wrapper: these words come before the program. The wrapper must become the node's process.
+    #[must_use]
+    pub fn started_through(mut self, wrapper: &[String]) -> Plan {
+        self.through = wrapper.to_vec();
+        self
     }
 
     /// `HOST:PORT` for clients.

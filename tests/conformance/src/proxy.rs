@@ -10,7 +10,7 @@ use crate::fault::{During, Fault};
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI32, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 /// No frame of a scenario is larger.
@@ -59,6 +59,7 @@ pub struct Proxy {
     /// Where clients connect.
     pub address: String,
     stopping: Arc<AtomicBool>,
+    of_all: Arc<OfAll>,
 }
 
 /// State that the two directions of a connection share.
@@ -102,6 +103,8 @@ struct OfAll {
     commits: Mutex<BTreeMap<OfGroup, Vec<u8>>>,
     /// Checksums of the batches whose answers were lost.
     lost: Mutex<BTreeSet<u32>>,
+    /// The number of Fetch requests so far.
+    fetches: AtomicU64,
 }
 
 impl Proxy {
@@ -112,6 +115,7 @@ impl Proxy {
         let stopping = Arc::new(AtomicBool::new(false));
         let (ends, broker) = (Arc::clone(&stopping), broker.to_owned());
         let of_all = Arc::new(OfAll::default());
+        let proxy = Proxy { address, stopping, of_all: Arc::clone(&of_all) };
         thread("proxy", move || {
             for client in listener.incoming().map_while(Result::ok) {
                 if ends.load(Ordering::Relaxed) {
@@ -122,7 +126,12 @@ impl Proxy {
                 drop(connect(client, &broker, shared));
             }
         })?;
-        Ok(Proxy { address, stopping })
+        Ok(proxy)
+    }
+
+    /// The number of Fetch requests that clients have sent so far.
+    pub fn fetches(&self) -> u64 {
+        self.of_all.fetches.load(Ordering::Relaxed)
     }
 }
 
@@ -187,6 +196,7 @@ impl Shared {
     /// The frames that go to the broker for a request: key (2), version (2), correlation id (4), client id, body.
     fn request(&self, frame: Vec<u8>) -> Option<Vec<Vec<u8>>> {
         let (key, version, id) = (short(&frame, 0), short(&frame, 2), int(&frame, 4));
+        self.of_all.fetches.fetch_add(u64::from(key == FETCH), Ordering::Relaxed);
         let mut asked = self.asked.lock().unwrap_or_else(PoisonError::into_inner);
         let mut note = |id, then| drop(asked.insert(id, Asked { key, version, then }));
         let frames = match (self.mutant, key) {

@@ -1,0 +1,128 @@
+//! Measures a deleted topic: how soon its disk space is free, and how often its consumers go on fetching.
+
+use super::Entry;
+use crate::admin;
+use crate::connection::Connection;
+use crate::figures::{DELETED_OPEN, FETCHES_GO, FETCHES_JAVA, FREEING, Figure, Measure, Row, SLOWEST_PRODUCE};
+use crate::lab::{Contestant, Lab, Ours};
+use crate::load::bystander::{beside, one_record};
+use crate::load::counts::Until;
+use crate::load::produce::{Plan, pipeline};
+use crate::rounds::{Case, Named, interleave, take_turns};
+use crate::usage;
+use crate::wire::{batch, requests};
+use conformance::fault::{During, Fault, ensure};
+use conformance::process::{CLIENT_DEADLINE, now, until};
+use conformance::proxy::{Mutant, Proxy};
+use conformance::table_peer::TablePeer;
+use std::rc::Rc;
+use std::time::Duration;
+
+/// The topic that a producer writes to during a deletion.
+const OTHER: &str = "beside-deletion";
+/// The paused consumer asks for more than its socket holds, so the node stays in the middle of the answer.
+const PAUSED_FETCH_BYTES: i32 = 32 << 20;
+/// A consumer's fetches are counted for this long after the deletion.
+const WATCHED: Duration = Duration::from_secs(5);
+/// The families of clients, with their figures.
+const CONSUMERS: [(&str, Figure); 2] = [("java", FETCHES_JAVA), ("go", FETCHES_GO)];
+
+pub(super) fn entries() -> Vec<Entry> {
+    vec![Entry::new("deletion", "deletion-space", space), Entry::new("deletion", "deletion-fetches", fetches)]
+}
+
+fn space(lab: &Lab<'_>) -> Result<Row, Fault> {
+    let contestants = lab.nodes(Ours::Default)?;
+    contestants.iter().try_for_each(|on| admin::create(&on.address, OTHER, 1, on.flushed))?;
+    let case = Case {
+        workload: "deletion",
+        name: "deletion-space".to_owned(),
+        load: format!(
+            "a topic of {:.2} GB is deleted while a consumer has half read an answer from it, and a producer writes to another \
+             topic. The space counts as free when the file system has nine tenths of it back",
+            lab.options.bytes_max() as f64 / 1e9
+        ),
+        promise: "file.delete.delay.ms=0; the producer's acks=all is on disk before the answer (Kafka: flush.messages=1)",
+    };
+    interleave(lab.options, case, &contestants, |on, at| give_back(lab, on, &format!("deletion-{}", at.number)))
+}
+
+fn give_back(lab: &Lab<'_>, on: &Contestant, topic: &str) -> Result<Measure, Fault> {
+    admin::create(&on.address, topic, 1, &[])?;
+    let batch = batch::batch(64 << 10, 100);
+    let plan = Plan { topic, acks: 1, depth: 5, partitions: 0..1, batch: &batch };
+    let written = pipeline(&on.address, &plan, &Until::new(CLIENT_DEADLINE, lab.options.bytes_max()))?.bytes;
+    // Bytes that are only in the page cache have no blocks to give back.
+    rustix::fs::syncfs(std::fs::File::open(&lab.scene.folder)?).during("syncfs")?;
+    let mut paused = Connection::open(&on.address)?;
+    paused.send(&mut requests::fetch(topic, 0, 0, PAUSED_FETCH_BYTES))?;
+    paused.begin_reply()?;
+    let wanted = free_bytes(lab)? + written / 10 * 9;
+    let (took, mut meanwhile) = beside(&on.address, &[one_record(OTHER)], || {
+        let started = now();
+        admin::delete(&on.address, topic)?;
+        let is_free = || Ok((free_bytes(lab)? >= wanted).then_some(()));
+        until(CLIENT_DEADLINE, || format!("{topic} keeps its space"), is_free)?;
+        Ok(now() - started)
+    })?;
+    on.await_folders(topic, |count| count == 0)?;
+    Ok(Measure::default()
+        .with(FREEING, took.as_secs_f64() * 1e3)
+        .with(DELETED_OPEN, usage::deleted_files_open(on.pid())? as f64)
+        .with(SLOWEST_PRODUCE, meanwhile[0].quantiles([1.0])[0]))
+}
+
+fn free_bytes(lab: &Lab<'_>) -> Result<u64, Fault> {
+    let stat = rustix::fs::statvfs(&lab.scene.folder).during("statvfs")?;
+    Ok(stat.f_bavail * stat.f_frsize)
+}
+
+/// A node whose clients all pass a proxy that counts their fetches.
+struct Watched {
+    node: Contestant,
+    proxy: Proxy,
+}
+
+impl Named for Watched {
+    fn name(&self) -> &'static str {
+        self.node.name
+    }
+}
+
+fn fetches(lab: &Lab<'_>) -> Result<Row, Fault> {
+    let start = |name| {
+        let port = lab.scene.port();
+        let plan = lab.plan(name)?.with("auto.create.topics.enable", "false").behind_a_proxy(port);
+        let proxy = Proxy::start(port, &plan.address(), Mutant::Honest)?;
+        Ok(Rc::new(Watched { node: lab.start(name, &plan)?, proxy }))
+    };
+    let nodes = lab.names(Ours::Default).into_iter().map(start).collect::<Result<Vec<_>, Fault>>()?;
+    let case = Case {
+        workload: "deletion",
+        name: "deletion-fetches".to_owned(),
+        load: format!("the Fetch requests of a consumer that polls on for {WATCHED:?} after its topic was deleted"),
+        promise: "auto.create.topics.enable=false",
+    };
+    let round = |on: &Watched, number| {
+        CONSUMERS.into_iter().try_fold(Measure::default(), |measure, (family, figure)| {
+            Ok(measure.with(figure, poll_on(lab, on, family, &format!("deleted-{family}-{number}"))? as f64))
+        })
+    };
+    take_turns(case, &nodes, |_| lab.options.rounds, round)
+}
+
+/// Counts the fetches of a consumer of `family` after `topic` was deleted.
+fn poll_on(lab: &Lab<'_>, on: &Watched, family: &'static str, topic: &str) -> Result<u64, Fault> {
+    admin::create(&on.node.address, topic, 1, &[])?;
+    let mut consumer = TablePeer::start(family, &on.proxy.address, &[], &lab.scene.folder)?;
+    let unread = on.proxy.fetches();
+    consumer.ask(&format!("open reader {topic} 0"))?;
+    let read = consumer.ask("take reader 1")?;
+    let (before, started) = (on.proxy.fetches(), now());
+    ensure(before > unread, || format!("{family} has not fetched through the proxy; it said {read:?}"))?;
+    admin::delete(&on.node.address, topic)?;
+    while now() - started < WATCHED {
+        consumer.ask("idle reader")?;
+    }
+    Ok(on.proxy.fetches() - before)
+}
