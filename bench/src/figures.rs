@@ -88,10 +88,12 @@ pub const REMOVING: Figure = lower("removing", "ms");
 pub const FREEING: Figure = lower("space free again", "ms");
 /// Descriptors that a node holds of files without a name.
 pub const DELETED_OPEN: Figure = lower("deleted files open", "descriptors");
-/// Fetch requests of a Java consumer whose topic was deleted.
+/// Fetch requests of a Java consumer after one of its topics was deleted.
 pub const FETCHES_JAVA: Figure = lower("fetches of Java", "requests");
 /// The same, of franz-go.
 pub const FETCHES_GO: Figure = lower("fetches of franz-go", "requests");
+/// The share of the cores' time in which a virtual machine's host ran something else.
+pub const STOLEN: Figure = lower("taken by the host", "%");
 /// Bytes that a reader of an evicted log got.
 pub const COLD_RATE: Figure = higher("cold read", "MB/s");
 /// Until a new replica is in sync, with as much in tiered storage as on the disk.

@@ -29,6 +29,15 @@ pub fn memory_mib(pid: u32) -> Result<f64, Fault> {
     resident_kib(pid).map(|kib| kib as f64 / 1024.0)
 }
 
+/// The seconds so far in which a virtual machine's host has kept a core waiting, as the mean of all cores.
+pub fn stolen_seconds() -> Result<f64, Fault> {
+    let stat = std::fs::read_to_string("/proc/stat").during("/proc/stat")?;
+    // The first line is `cpu` and the sums of all cores in hundredths of a second. Steal is the eighth sum.
+    let ticks = stat.split_whitespace().nth(8).and_then(|ticks| ticks.parse::<f64>().ok());
+    let ticks = ticks.ok_or_else(|| Fault::Failed("/proc/stat has no steal time".to_owned()))?;
+    Ok(ticks / 100.0 / std::thread::available_parallelism()?.get() as f64)
+}
+
 /// The number of descriptors that a process holds of files whose names are gone.
 pub fn deleted_files_open(pid: u32) -> Result<usize, Fault> {
     let folder = format!("/proc/{pid}/fd");

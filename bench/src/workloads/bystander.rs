@@ -5,13 +5,14 @@ use crate::admin;
 use crate::connection::Connection;
 use crate::figures::{
     Figure, GROUP_COMMIT, MAKING, Measure, P99, REMOVING, Row, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT,
-    SLOWEST_PRODUCE,
+    SLOWEST_PRODUCE, STOLEN,
 };
 use crate::lab::{Contestant, KAFKA, Lab, Ours, THALWEG};
 use crate::load::bystander::{Ask, beside, one_record, pause};
 use crate::load::counts::Counts;
 use crate::load::members::{await_coordinator, with_a_member};
 use crate::rounds::{Case, take_turns};
+use crate::usage;
 use crate::wire::requests;
 use conformance::fault::Fault;
 use conformance::peers;
@@ -86,6 +87,7 @@ fn round(lab: &Lab<'_>, on: &Contestant, asks: &[Ask]) -> Result<Measure, Fault>
     let ((), mut quiet) = beside(&on.address, asks, || pause(lab.options.time))?;
     let ((), mut alone) = beside(&on.address, &[one_record(TOPIC)], || pause(lab.options.time))?;
     let ([p99], [sync]) = (quiet[0].quantiles([0.99]), alone[0].quantiles([0.5]));
+    let stolen = usage::stolen_seconds()?;
     let (making, made) = timed_beside(on, asks, || {
         admin::create_empty(&on.address, CROWD, PARTITIONS, &[])?;
         on.await_folders(CROWD, |count| count == PARTITIONS as usize)
@@ -100,7 +102,7 @@ fn round(lab: &Lab<'_>, on: &Contestant, asks: &[Ask]) -> Result<Measure, Fault>
         let ([made], [removed]) = (made.quantiles([1.0]), removed.quantiles([1.0]));
         measure = measure.with(figure, made.max(removed));
     }
-    Ok(measure)
+    Ok(measure.with(STOLEN, (usage::stolen_seconds()? - stolen) * 1e5 / (making + removing)))
 }
 
 /// Milliseconds of `work`, and what the bystanders saw.

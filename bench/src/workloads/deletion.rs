@@ -18,24 +18,26 @@ use conformance::table_peer::TablePeer;
 use std::rc::Rc;
 use std::time::Duration;
 
-/// The topic that a producer writes to during a deletion.
+/// The topic that stays while another one is deleted.
 const OTHER: &str = "beside-deletion";
 /// The paused consumer asks for more than its socket holds, so the node stays in the middle of the answer.
 const PAUSED_FETCH_BYTES: i32 = 32 << 20;
 /// A consumer's fetches are counted for this long after the deletion.
-const WATCHED: Duration = Duration::from_secs(5);
+const WATCHED: Duration = Duration::from_secs(3);
 /// The families of clients, with their figures.
 const CONSUMERS: [(&str, Figure); 2] = [("java", FETCHES_JAVA), ("go", FETCHES_GO)];
 
 pub(super) fn entries() -> Vec<Entry> {
-    vec![Entry::new("deletion", "deletion-space", space), Entry::new("deletion", "deletion-fetches", fetches)]
+    let consumers = [("deletion-fetches", OTHER), ("deletion-only-topic", "")];
+    let consumers = consumers.map(|(name, other)| Entry::new("deletion", name, move |lab| fetches(lab, name, other)));
+    [Entry::new("deletion-space", "deletion-space", space)].into_iter().chain(consumers).collect()
 }
 
 fn space(lab: &Lab<'_>) -> Result<Row, Fault> {
     let contestants = lab.nodes(Ours::Default)?;
     contestants.iter().try_for_each(|on| admin::create(&on.address, OTHER, 1, on.flushed))?;
     let case = Case {
-        workload: "deletion",
+        workload: "deletion-space",
         name: "deletion-space".to_owned(),
         load: format!(
             "a topic of {:.2} GB is deleted while a consumer has half read an answer from it, and a producer writes to another \
@@ -89,34 +91,40 @@ impl Named for Watched {
     }
 }
 
-fn fetches(lab: &Lab<'_>) -> Result<Row, Fault> {
+/// `other` is a topic that the consumers also read, or empty.
+fn fetches(lab: &Lab<'_>, case: &str, other: &str) -> Result<Row, Fault> {
     let start = |name| {
         let port = lab.scene.port();
         let plan = lab.plan(name)?.with("auto.create.topics.enable", "false").behind_a_proxy(port);
         let proxy = Proxy::start(port, &plan.address(), Mutant::Honest)?;
-        Ok(Rc::new(Watched { node: lab.start(name, &plan)?, proxy }))
+        let node = lab.start(name, &plan)?;
+        admin::create_empty(&node.address, OTHER, 1, &[])?;
+        Ok(Rc::new(Watched { node, proxy }))
     };
     let nodes = lab.names(Ours::Default).into_iter().map(start).collect::<Result<Vec<_>, Fault>>()?;
-    let case = Case {
+    let deleted = if other.is_empty() { "its only topic" } else { "one of its two topics" };
+    let about = Case {
         workload: "deletion",
-        name: "deletion-fetches".to_owned(),
-        load: format!("the Fetch requests of a consumer that polls on for {WATCHED:?} after its topic was deleted"),
+        name: case.to_owned(),
+        load: format!(
+            "the Fetch requests of a consumer that polls on for {WATCHED:?} after {deleted} was deleted; fetch.max.wait.ms is 50"
+        ),
         promise: "auto.create.topics.enable=false",
     };
     let round = |on: &Watched, number| {
         CONSUMERS.into_iter().try_fold(Measure::default(), |measure, (family, figure)| {
-            Ok(measure.with(figure, poll_on(lab, on, family, &format!("deleted-{family}-{number}"))? as f64))
+            Ok(measure.with(figure, poll_on(lab, on, family, [&format!("deleted-{family}-{number}"), other])? as f64))
         })
     };
-    take_turns(case, &nodes, |_| lab.options.rounds, round)
+    take_turns(about, &nodes, |_| lab.options.rounds, round)
 }
 
-/// Counts the fetches of a consumer of `family` after `topic` was deleted.
-fn poll_on(lab: &Lab<'_>, on: &Watched, family: &'static str, topic: &str) -> Result<u64, Fault> {
+/// Counts the fetches of a consumer of `family` after `topic` was deleted. It also reads `other`.
+fn poll_on(lab: &Lab<'_>, on: &Watched, family: &'static str, [topic, other]: [&str; 2]) -> Result<u64, Fault> {
     admin::create(&on.node.address, topic, 1, &[])?;
     let mut consumer = TablePeer::start(family, &on.proxy.address, &[], &lab.scene.folder)?;
     let unread = on.proxy.fetches();
-    consumer.ask(&format!("open reader {topic} 0"))?;
+    consumer.ask(format!("open reader {topic} 0 {other}").trim_end())?;
     let read = consumer.ask("take reader 1")?;
     let (before, started) = (on.proxy.fetches(), now());
     ensure(before > unread, || format!("{family} has not fetched through the proxy; it said {read:?}"))?;

@@ -524,6 +524,9 @@ public final class TablePeer {
         for (String number : words[2].split(",")) {
             assigned.add(member.partition(number));
         }
+        for (String other : Arrays.copyOfRange(words, 3, words.length)) {
+            assigned.add(new TopicPartition(other, 0));
+        }
         member.consumer.assign(assigned);
         member.consumer.seekToBeginning(assigned);
         MEMBERS.put(words[0], member);

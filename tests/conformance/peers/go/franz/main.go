@@ -566,7 +566,11 @@ func open(w []string) error {
 		start[int32(words.Number(word))] = kgo.NewOffset().AtStart()
 		m.assigned[int32(words.Number(word))] = true
 	}
-	made, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.MetadataMinAge(10*time.Millisecond), kgo.UnknownTopicRetries(-1), kgo.ConsumePartitions(map[string]map[int32]kgo.Offset{w[1]: start}),
+	topics := map[string]map[int32]kgo.Offset{w[1]: start}
+	for _, other := range w[3:] {
+		topics[other] = map[int32]kgo.Offset{0: kgo.NewOffset().AtStart()}
+	}
+	made, err := kgo.NewClient(kgo.SeedBrokers(address), kgo.MetadataMinAge(10*time.Millisecond), kgo.UnknownTopicRetries(-1), kgo.ConsumePartitions(topics),
 		kgo.FetchMaxWait(50*time.Millisecond))
 	if err != nil {
 		return err
