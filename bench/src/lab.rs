@@ -285,6 +285,11 @@ impl<'a> Lab<'a> {
         done
     }
 
+    /// Writes all dirty pages of the contestants' file system to its disk.
+    pub fn sync_disk(&self) -> Result<(), Fault> {
+        rustix::fs::syncfs(std::fs::File::open(&self.scene.folder)?).during("syncfs")
+    }
+
     /// The file with a node's key and certificate, made when it is first needed.
     fn certificate(&self) -> Result<PathBuf, Fault> {
         let folder = self.scene.path("security");
@@ -360,5 +365,5 @@ pub fn warm_up(on: &Contestant) -> Result<(), Fault> {
         produce::pipeline(&on.address, &plan, &Until::new(WARM_UP, 2 << 30))?;
         load::drain::drain(&on.address, topic, partition, 1 << 20, &Until::new(WARM_UP / 4, u64::MAX))?;
     }
-    admin::delete(&on.address, topic)
+    on.remove(topic)
 }

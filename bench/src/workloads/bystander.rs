@@ -84,6 +84,8 @@ fn case(lab: &Lab<'_>, name: &str, disk: &str, contestants: &[Rc<Contestant>]) -
 }
 
 fn round(lab: &Lab<'_>, on: &Contestant, asks: &[Ask]) -> Result<Measure, Fault> {
+    // The disk is to be quiet: the kernel must not write back the files of an earlier round or build meanwhile.
+    lab.sync_disk()?;
     let ((), mut quiet) = beside(&on.address, asks, || pause(lab.options.time))?;
     let ((), mut alone) = beside(&on.address, &[one_record(TOPIC)], || pause(lab.options.time))?;
     let ([p99], [sync]) = (quiet[0].quantiles([0.99]), alone[0].quantiles([0.5]));

@@ -55,7 +55,7 @@ fn give_back(lab: &Lab<'_>, on: &Contestant, topic: &str) -> Result<Measure, Fau
     let plan = Plan { topic, acks: 1, depth: 5, partitions: 0..1, batch: &batch };
     let written = pipeline(&on.address, &plan, &Until::new(CLIENT_DEADLINE, lab.options.bytes_max()))?.bytes;
     // Bytes that are only in the page cache have no blocks to give back.
-    rustix::fs::syncfs(std::fs::File::open(&lab.scene.folder)?).during("syncfs")?;
+    lab.sync_disk()?;
     let mut paused = Connection::open(&on.address)?;
     paused.send(&mut requests::fetch(topic, 0, 0, PAUSED_FETCH_BYTES))?;
     paused.begin_reply()?;
