@@ -29,8 +29,8 @@ const POLICY: ProducePolicy = ProducePolicy {
     now: Timestamp(0),
 };
 
-/// Runs rounds of `depth` times `batch` until `until`, and counts each round as a request. `paths` are the three copies,
-/// which are removed afterwards.
+/// Runs rounds of `depth` times `batch` until `until`, and counts each round as a request. `paths` are the three
+/// copies, which are removed afterwards.
 pub fn replicate(paths: &[PathBuf; 3], batch: &[u8], depth: usize, until: &Until) -> Result<Counts, Fault> {
     let create = |path: &PathBuf| {
         File::options().read(true).write(true).create(true).truncate(true).open(path).during(path.display())
