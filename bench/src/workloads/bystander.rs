@@ -53,7 +53,7 @@ fn asks(heartbeat: Vec<u8>) -> Vec<Ask> {
     ]
 }
 
-/// Only our node takes part. Kafka syncs a file for each new partition, so a round would take it minutes.
+/// Only our node takes part. A round takes Kafka two minutes even on a fast disk.
 fn on_a_slow_disk(lab: &Lab<'_>) -> Result<Row, Fault> {
     peers::debian("strace", "--version")?;
     let wrapper: Vec<String> = SLOW_DISK.split_whitespace().map(str::to_owned).collect();
