@@ -6,7 +6,7 @@ use std::time::Duration;
 
 /// Rounds by default, beside the warm-up.
 const ROUNDS: usize = 5;
-/// Length of a round by default; with it everything fits into a quarter of an hour on two cores.
+/// Length of a round by default, in seconds.
 const SECONDS: f64 = 0.8;
 
 /// The names of all cases with three nodes begin so.

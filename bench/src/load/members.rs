@@ -86,8 +86,8 @@ pub fn await_coordinator(connection: &mut Connection, group: &str) -> Result<(),
     }
 }
 
-/// Does `work` while a group has one member. `work` gets that member's Heartbeat request. The member then leaves, which
-/// fails if it has lost its session.
+/// Does `work` while a group has one member. `work` gets that member's Heartbeat request. The member then leaves,
+/// which fails if it has lost its session.
 pub fn with_a_member<T>(
     address: &str,
     group: &str,

@@ -28,8 +28,8 @@ const GROUP: &str = "bystanders";
 const MEMBERS: &str = "bystanders-member";
 /// In the order of [`asks`].
 const SLOWEST: [Figure; 4] = [SLOWEST_PRODUCE, SLOWEST_COMMIT, SLOWEST_DESCRIBE, SLOWEST_HEARTBEAT];
-/// Adds 5 ms to every sync of a program. With `-D` the program keeps its process id, and with `--seccomp-bpf` its other
-/// system calls run at full speed.
+/// Adds 5 ms to every sync of a program. With `-D` the program keeps its process id, and with `--seccomp-bpf` its
+/// other system calls run at full speed.
 const SLOW_DISK: &str = "strace -D -f --seccomp-bpf -o /dev/null -e trace=fsync,fdatasync,syncfs \
     -e inject=fsync,fdatasync,syncfs:delay_exit=5ms";
 
