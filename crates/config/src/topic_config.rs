@@ -2,7 +2,7 @@
 
 use crate::list::words;
 use crate::synonyms::node_synonyms;
-use crate::topic_row;
+use crate::{Origin, topic_row};
 use std::collections::BTreeMap;
 
 /// The meaning of a commit.
@@ -96,6 +96,8 @@ pub struct TopicTiers {
     pub copy_lag_ms: i64,
     /// remote.copy.lag.bytes; -1 for never.
     pub copy_lag_bytes: i64,
+    /// thalweg.tiers.origin: the deleted topic that this one brings back.
+    pub origin: Option<Origin>,
 }
 
 impl TopicConfig {
@@ -183,12 +185,14 @@ impl Source<'_> {
         };
         let local_retention_ms = or("local.retention.ms", -2, self.number("retention.ms")?)?;
         let local_retention_bytes = or("local.retention.bytes", -2, self.number("retention.bytes")?)?;
+        let origin = self.text(Origin::CONFIG);
         Ok(TopicTiers {
             local_retention_ms,
             local_retention_bytes,
             copies: !self.is_true("remote.log.copy.disable"),
             copy_lag_ms: or("remote.copy.lag.ms", -1, local_retention_ms)?,
             copy_lag_bytes: or("remote.copy.lag.bytes", -1, local_retention_bytes)?,
+            origin: (!origin.is_empty()).then(|| origin.parse()).transpose()?,
         })
     }
 

@@ -1,7 +1,6 @@
 //! `__remote_log_metadata` as this node reads and writes it: over connections of its own, as any client.
 
 use super::Tiers;
-use super::undelete::origin_of;
 use crate::broker::Broker;
 use base::{NodeId, Offset};
 use client::{
@@ -173,7 +172,7 @@ async fn assign(
         of_tiered.map(|((topic, index), _)| tiers::metadata_partition(*topic, *index, count)).collect();
     // A topic that is brought back begins with the copies of the deleted one.
     let coming_back = all.iter().filter(|(_, partition)| partition.is_tiered() && partition.awaits_tiers());
-    let origins = coming_back.filter_map(|((topic, index), _)| Some((origin_of(broker, *topic)?.topic_id, *index)));
+    let origins = coming_back.filter_map(|((_, index), partition)| Some((partition.origin()?.topic_id, *index)));
     needed.extend(origins.map(|(topic, index)| tiers::metadata_partition(topic, index, count)));
     // Copies of deleted topics are up to the leader of what tells of them.
     let of_metadata = all.iter().filter(|(_, partition)| *partition.tp.topic == *METADATA_TOPIC && partition.leads());

@@ -8,27 +8,17 @@
 
 use super::Key;
 use super::work::Work;
-use crate::broker::Broker;
 use crate::partitions::partition::Partition;
-use base::Uuid;
 use config::Origin;
 use tiers::layout::reference;
 use tiers::{Blueprint, DeletionState, Event, Place, RemoteSegment, SegmentState};
 
 const TOPIC: i8 = 2;
 
-/// The deleted topic that a topic brings back.
-pub(super) fn origin_of(broker: &Broker, topic_id: Uuid) -> Option<Origin> {
-    let image = broker.quorum.borrowed_image();
-    let topic = image.topics().by_id(topic_id)?;
-    let (_, origin) = image.configs(TOPIC, topic.name()).find(|(name, _)| *name == Origin::CONFIG)?;
-    origin.parse().ok()
-}
-
 impl Work {
     /// Takes the copies of the deleted topic over that this one brings back. False where it brings none back.
     pub(super) async fn take_over(&self, key: Key, partition: &Partition) -> Result<bool, String> {
-        let Some(origin) = origin_of(&self.broker, key.0) else { return Ok(false) };
+        let Some(origin) = partition.origin() else { return Ok(false) };
         let from = (origin.topic_id, key.1);
         self.tiers.wait_for(from).await.map_err(|refusal| refusal.to_string())?;
         let found = self.tiers.known.lock().logs.get(&from).map(|(place, log)| {

@@ -3,10 +3,14 @@
 use super::nodes::{Cluster, until};
 use crate::{PATIENCE, client, consume, read};
 use client::{Admin, Client, ConfigResource, Isolation, NewTopic, Producer, ProducerOptions, ToSend, Transactional};
+use parking_lot::Mutex;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::wire::Records;
 use std::collections::BTreeMap;
+use std::convert::Infallible;
 use std::path::{Path, PathBuf};
+use std::sync::{Arc, mpsc};
+use storage::{Disk, DiskWrapper, RealDisk};
 use testing::Scratch;
 
 /// Timestamps that stand for places in a log.
@@ -257,6 +261,60 @@ async fn undelete(nodes: i32) {
     admin.alter_configs(&ConfigResource::Broker(None), &at_once).await.expect("it is changed");
     admin.delete_topic("t").await.expect("it is deleted");
     until("the store is empty", async || objects(&store).is_empty()).await;
+}
+
+/// A disk that makes one folder only after the sender of `release` is dropped.
+#[derive(Debug)]
+struct Holding {
+    disk: RealDisk,
+    folder: &'static str,
+    release: Mutex<mpsc::Receiver<Infallible>>,
+}
+
+impl DiskWrapper for Holding {
+    fn target(&self) -> &dyn Disk {
+        &self.disk
+    }
+
+    fn create_dir(&self, path: &Path) -> std::io::Result<()> {
+        if path.ends_with(self.folder) {
+            let Err(mpsc::RecvError) = self.release.lock().recv();
+        }
+        self.disk.create_dir(path)
+    }
+}
+
+/// A node serves the first partitions of a topic before its published metadata name the topic. A partition that looked
+/// its origin up there found none, and began empty.
+#[tokio::test]
+async fn a_partition_comes_back_while_the_rest_of_its_topic_is_still_being_made() {
+    let store = Scratch::new("tiers-early");
+    let mut configs = configs(&store);
+    configs.retain(|(name, _)| *name != KEPT);
+    let mut cluster = Cluster::start_with("tiered-early", 1, 1, &configs);
+    cluster.wait_ready().await;
+    cluster.stop(1).await;
+    let (hold, release) = mpsc::sync_channel(0);
+    cluster.run_on(1, Arc::new(Holding { disk: RealDisk::new(), folder: "t-512", release: Mutex::new(release) }));
+    cluster.wait_ready().await;
+    let client = client(&cluster).await;
+    make_tiered(&client, BTreeMap::from([(0, vec![1])]), &[]).await;
+    fill(&client, 0..2_000).await;
+    until("a segment leaves the disk", async || offset(&client, EARLIEST_LOCAL).await > 0).await;
+    let admin = Admin::new(client.clone());
+    let origin = format!("{}@9", admin.describe_topic("t").await.expect("it is there").id);
+    admin.delete_topic("t").await.expect("it is deleted");
+    // Partitions are opened in groups of 512, so the first is served while the last is held.
+    let (replicas, origin) = ((0..=512).map(|index| (index, vec![1])).collect(), [("thalweg.tiers.origin", &*origin)]);
+    assert!(!cluster.has_file(1, "t-0", "snapshot"), "the old folder has gone");
+    let comes_back = async {
+        until("the first partition has the state of its copies", async || cluster.has_file(1, "t-0", "snapshot")).await;
+        drop(hold);
+    };
+    tokio::join!(make_tiered(&client, replicas, &origin), comes_back);
+    let copied = u32::try_from(offset(&client, EARLIEST_LOCAL).await).expect("a small offset");
+    assert!(copied > 0);
+    assert!(consume(&client, "t", copied as usize).await == (0..copied).collect::<Vec<u32>>());
 }
 
 /// Bytes of records that one Fetch at this offset brings.

@@ -3,6 +3,7 @@
 
 use super::{FoundOffset, Partition, State};
 use base::{LeaderEpoch, Offset, Refusal, Timestamp};
+use config::Origin;
 use storage::{DiskError, LogError, ReadError, SegmentFiles, TxnEntry};
 use tiers::{Lineage, LocalLog, LocalSegment, Policy, RemoteLog};
 
@@ -22,6 +23,12 @@ impl Partition {
     /// Whether the topic is tiered.
     pub(crate) fn is_tiered(&self) -> bool {
         self.config.load().tiers.is_some()
+    }
+
+    /// The deleted topic that this one brings back. The published metadata cannot tell: a partition is served before
+    /// they name its topic.
+    pub(crate) fn origin(&self) -> Option<Origin> {
+        self.config.load().tiers?.origin
     }
 
     /// Whether tiering was switched off for the topic, with the word that its copies are to be deleted.
