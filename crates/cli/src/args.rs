@@ -1,7 +1,9 @@
 //! The command line as types. The commands themselves are in `cmd`.
 
+use crate::cmd::server::Server;
 use crate::examples::examples;
-use clap::{Parser, Subcommand};
+use clap::{Args as _, FromArgMatches, Parser, Subcommand};
+use std::ffi::OsString;
 
 /// A Kafka-compatible distributed log: the node and its tools in one binary.
 #[derive(Parser)]
@@ -11,10 +13,20 @@ pub(crate) struct Args {
     pub(crate) command: Command,
 }
 
+impl Args {
+    /// Reads a command line that starts a node, without building the other commands: they would take a sixth of its
+    /// start. `None` for all else, also for one that asks for help or has a mistake.
+    pub(crate) fn of_server(words: &[OsString]) -> Option<Args> {
+        let words = words.get(1..).filter(|words| words.first().is_some_and(|word| word == "server"))?;
+        let matches = Server::augment_args(clap::Command::new("server")).try_get_matches_from(words).ok()?;
+        Some(Args { command: Command::Server(Server::from_arg_matches(&matches).ok()?) })
+    }
+}
+
 #[derive(Subcommand)]
 pub(crate) enum Command {
     /// Run a node: broker and controller
-    Server(crate::cmd::server::Server),
+    Server(Server),
     /// Create, list, describe, alter, trim and delete topics
     #[command(subcommand, visible_alias = "topics")]
     Topic(crate::cmd::topic::Topic),

@@ -19,23 +19,20 @@ mod signals;
 mod time;
 
 use clap::{CommandFactory, Parser};
+use std::ffi::OsString;
 use std::process::ExitCode;
 
 /// The status of a command line that is not understood, as clap has it.
 const USAGE: u8 = 2;
 
 fn main() -> ExitCode {
-    let root = args::Args::command();
-    let words = habits::understood(&root, std::env::args_os().collect());
-    let args = match args::Args::try_parse_from(&words) {
+    let words: Vec<OsString> = std::env::args_os().collect();
+    let args = match args::Args::of_server(&words).map_or_else(|| parse(words), Ok) {
         Ok(args) => args,
-        Err(error) => match habits::advice(&root, &words, &error) {
-            Some(sentence) => {
-                eprintln!("thalweg: {sentence}");
-                return ExitCode::from(USAGE);
-            }
-            None => error.exit(),
-        },
+        Err(sentence) => {
+            eprintln!("thalweg: {sentence}");
+            return ExitCode::from(USAGE);
+        }
     };
     match cmd::run(args) {
         Ok(code) => code,
@@ -46,4 +43,12 @@ fn main() -> ExitCode {
             ExitCode::FAILURE
         }
     }
+}
+
+/// Reads any command line. The error says what was probably meant; where that is not known, clap ends the process.
+fn parse(words: Vec<OsString>) -> Result<args::Args, String> {
+    let root = args::Args::command();
+    let words = habits::understood(&root, words);
+    args::Args::try_parse_from(&words)
+        .map_err(|error| habits::advice(&root, &words, &error).unwrap_or_else(|| error.exit()))
 }
