@@ -181,8 +181,11 @@ impl MetadataQuorum {
 
     pub(crate) fn carry_out(&self, inner: &mut Inner, out: Vec<Output>) -> Result<(), DiskError> {
         inner.nodes.follow(inner.quorum.voter_history().latest());
-        for output in out {
+        let mut out = out.into_iter().peekable();
+        while let Some(output) = out.next() {
             match output {
+                // Nothing is done or told between the two. The only voter goes from candidate to leader like this.
+                Output::Persist(_) if matches!(out.peek(), Some(Output::Persist(_))) => {}
                 Output::Persist(state) => {
                     let path = self.dir.join("quorum-state");
                     let is_dynamic = inner.quorum.voter_history().latest().kraft_version > 0;
