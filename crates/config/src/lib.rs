@@ -45,7 +45,7 @@ pub use values::Roles;
 /// The row of a node's config.
 #[must_use]
 pub fn node_row(name: &str) -> Option<&'static Row> {
-    node::ROWS.iter().find(|row| row.name == name)
+    node::ROWS.binary_search_by_key(&name, |row| row.name).ok().map(|at| &node::ROWS[at])
 }
 
 /// The row of a broker's config that may be changed while it runs, or is in its file.

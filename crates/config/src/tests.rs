@@ -340,3 +340,9 @@ fn s45_no_secret_is_described() {
     assert!(["ssl.key.password", of_listener, "no.such.config"].into_iter().all(crate::is_secret));
     assert!(!crate::is_secret("log.retention.ms") && !crate::is_secret("listener.name.a.ssl.client.auth"));
 }
+
+/// The look-up needs the rows in order of name.
+#[test]
+fn every_row_of_a_node_is_found_by_its_name() {
+    assert!(crate::node_rows().iter().all(|row| crate::node_row(row.name).is_some_and(|found| found.name == row.name)));
+}
