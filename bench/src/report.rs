@@ -1,5 +1,6 @@
 //! The files that a run writes: `results.json` with every round, and a page with plots that is made from it alone.
 
+mod beside;
 pub mod conditions;
 mod glance;
 mod page;

@@ -46,6 +46,11 @@ const HEADLINES: &[(&str, Figure, Figure)] = &[
     ("cluster-partitions", MAKING, IDLE),
 ];
 
+/// The two figures of [`HEADLINES`] for a case.
+pub fn headline(row: &Row) -> Option<(&'static Figure, &'static Figure)> {
+    HEADLINES.iter().find(|(workload, ..)| *workload == row.workload).map(|(_, first, second)| (first, second))
+}
+
 /// The section with its table.
 pub fn section(run: &Report, out: &mut String) {
     out.push_str(
@@ -55,9 +60,7 @@ pub fn section(run: &Report, out: &mut String) {
          |---|---|---|---|---|---|---|---|---|\n",
     );
     for row in &run.rows {
-        let Some((_, figure, cost)) = HEADLINES.iter().find(|(workload, ..)| *workload == row.workload) else {
-            continue;
-        };
+        let Some((figure, cost)) = headline(row) else { continue };
         let Some(ours) = [THALWEG, THALWEG_PAGECACHE].into_iter().find(|name| row.contest(name).is_some()) else {
             continue;
         };

@@ -1,11 +1,11 @@
 //! The page: conditions first, then all cases at a glance, what we hold ourselves to, plots, and every case with
 //! median, best and spread.
 
-use super::glance;
 use super::plot::Plot;
 use super::targets::{self, Bound, Target};
 use super::text::{figures, short, spread};
 use super::{RESULTS, Report};
+use super::{beside, glance};
 use crate::figures::Row;
 use crate::lab::{CEILING, KAFKA};
 use std::fmt::Write;
@@ -20,6 +20,7 @@ pub fn render(run: &Report, plots: &[Plot]) -> String {
         let _ = writeln!(out, "**`{case}` failed**: {}\n", why.lines().next().unwrap_or_default());
     }
     glance::section(run, &mut out);
+    beside::section(run, &mut out);
     targets(run, &mut out);
     if !plots.is_empty() {
         out += "## Plots\n\n";

@@ -6,7 +6,7 @@ use super::{Entry, timed};
 use crate::admin;
 use crate::ceiling;
 use crate::figures::{Contest, MEMORY, Measure, Row, START, START_CPU, STOP};
-use crate::lab::{Contestant, KAFKA, Lab, THALWEG};
+use crate::lab::{Contestant, KAFKA, Lab, Ours};
 use crate::load::counts::Until;
 use crate::load::produce::{Plan, pipeline};
 use crate::rounds::{Case, interleave};
@@ -62,15 +62,11 @@ fn or_disperse(crowd: &Crowd, ran: Result<Row, Fault>) -> Result<Row, Fault> {
     ran
 }
 
-fn names(lab: &Lab<'_>) -> &'static [&'static str] {
-    if lab.options.kafka { &[THALWEG, KAFKA] } else { &[THALWEG] }
-}
-
 fn populate(lab: &Lab<'_>, crowd: &Crowd) -> Result<(), Fault> {
     if !crowd.borrow().is_empty() {
         return Ok(());
     }
-    for &name in names(lab) {
+    for name in lab.names(Ours::Default) {
         let plan = lab.plan(name)?;
         let on = lab.start(name, &plan)?;
         admin::create(&on.address, TOPIC, PARTITIONS, &[]).during(name)?;
@@ -108,10 +104,11 @@ fn running(residents: &[Resident]) -> Vec<Rc<Contestant>> {
 
 /// A node on an empty, formatted data folder, again and again.
 fn start_empty(lab: &Lab<'_>, crowd: &Crowd) -> Result<Row, Fault> {
-    let mut contests: Vec<Contest> = names(lab).iter().map(|name| Contest::new(name)).collect();
-    let plans = names(lab).iter().map(|name| lab.plan(name)).collect::<Result<Vec<_>, _>>()?;
+    let names = lab.names(Ours::Default);
+    let mut contests: Vec<Contest> = names.iter().map(|name| Contest::new(name)).collect();
+    let plans = names.iter().map(|name| lab.plan(name)).collect::<Result<Vec<_>, _>>()?;
     for round in 0..=lab.options.rounds {
-        for ((&name, plan), contest) in names(lab).iter().zip(&plans).zip(&mut contests) {
+        for ((&name, plan), contest) in names.iter().zip(&plans).zip(&mut contests) {
             let (on, measure) = lab.alone(&running(&crowd.borrow()), || start(lab, name, plan))?;
             let measure = stop(on, measure)?;
             // The first start formats the folder.

@@ -3,7 +3,7 @@
 use super::Entry;
 use crate::admin;
 use crate::figures::{COMMITS, CPU_REQUEST, HEARTBEATS, MEMORY, Measure, Row, STABLE};
-use crate::lab::{Contestant, KAFKA, Lab, THALWEG, warm_up};
+use crate::lab::{Contestant, KAFKA, Lab, Ours, warm_up};
 use crate::load::members::{Crowd, storm};
 use crate::rounds::{Case, Round, interleave};
 use crate::usage;
@@ -20,7 +20,9 @@ pub(super) fn entries() -> Vec<Entry> {
 
 /// Nodes of its own: what makes Kafka write commits to disk is a setting of the broker.
 fn groups(lab: &Lab<'_>) -> Result<Row, Fault> {
-    let mut contestants = vec![Rc::new(lab.start(THALWEG, &lab.plan(THALWEG)?)?)];
+    let ours = lab.names(Ours::Default).into_iter().filter(|name| *name != KAFKA);
+    let mut contestants =
+        ours.map(|name| lab.start(name, &lab.plan(name)?).map(Rc::new)).collect::<Result<Vec<_>, _>>()?;
     if lab.options.kafka {
         let kafka = lab.start(KAFKA, &lab.plan(KAFKA)?.with("log.flush.interval.messages", "1"))?;
         warm_up(&kafka)?;

@@ -1,0 +1,87 @@
+//! Our build against that of `--beside`, round by round. The two take a round within a second of each other, so a slow
+//! minute of the host cancels out of their ratio.
+
+use super::Report;
+use super::glance::headline;
+use super::text::short;
+use crate::figures::{Better, Figure, MEMORY, Row};
+use crate::lab::{OTHER, OTHER_PAGECACHE, THALWEG, THALWEG_PAGECACHE};
+use std::fmt::Write;
+
+/// An interval of so many standard deviations to each side holds a normal value in 99 of 100 cases.
+const DEVIATIONS: f64 = 2.58;
+
+/// The section with its table; nothing when no other build has taken part.
+pub fn section(run: &Report, out: &mut String) {
+    let mut lines = String::new();
+    for row in &run.rows {
+        let Some((first, second)) = headline(row) else { continue };
+        for pair in [[THALWEG, OTHER], [THALWEG_PAGECACHE, OTHER_PAGECACHE]] {
+            let Some(main) = compared(row, pair, first) else { continue };
+            let cost = compared(row, pair, second).unwrap_or_else(|| "-".to_owned());
+            let memory = pair.map(|name| row.best(name, MEMORY.name).map_or_else(|| "-".to_owned(), short)).join(", ");
+            let (case, ours) = (&row.case, pair[0]);
+            let _ =
+                writeln!(lines, "| {case} | {ours} | {} | {main} | {} | {cost} | {memory} |", first.name, second.name);
+        }
+    }
+    if !lines.is_empty() {
+        out.push_str(
+            "## Beside the other build\n\nEach ratio is the median of our rounds divided by the other build's. In brackets is the range that holds \
+             the true median with a confidence of 99 %, from 7 rounds on. A verdict is given where 1 is outside of it.\n\n\
+             | case | node | figure | ratio | second figure | ratio | least MiB: ours, the other's |\n|---|---|---|---|---|---|---|\n",
+        );
+        let _ = writeln!(out, "{lines}");
+    }
+}
+
+/// The ratio of a figure of two contestants, with its range and a verdict.
+fn compared(row: &Row, pair: [&str; 2], figure: &Figure) -> Option<String> {
+    let [ours, other] = pair.map(|name| row.contest(name).and_then(|contest| contest.figure(figure.name)));
+    let ratios = ours?.rounds.iter().zip(&other?.rounds).map(|(ours, other)| ours / other);
+    let mut ratios: Vec<f64> = ratios.filter(|ratio| ratio.is_finite()).collect();
+    ratios.sort_by(f64::total_cmp);
+    let median = ratios.get(ratios.len() / 2)?;
+    let Some((low, high)) = range_of_median(&ratios) else { return Some(format!("{median:.2}")) };
+    let verdict = match figure.better {
+        _ if (low..=high).contains(&1.0) => "",
+        better if (better == Better::Higher) == (low > 1.0) => " better",
+        _ => " **worse**",
+    };
+    Some(format!("{median:.2} ({low:.2}-{high:.2}){verdict}"))
+}
+
+/// The range of the sign test: the number of `sorted` values below the true median is binomial. `None` for too few.
+fn range_of_median(sorted: &[f64]) -> Option<(f64, f64)> {
+    let count = sorted.len() as f64;
+    let left_out = (count - DEVIATIONS * count.sqrt()) / 2.0;
+    (left_out > 0.0).then(|| (sorted[left_out as usize], sorted[sorted.len() - 1 - left_out as usize]))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{OTHER, Report, Row, THALWEG, section};
+    use crate::figures::{Contest, Measure, START};
+
+    /// The section for starts that take `factor(round)` times the other build's, on a host that gets ever slower.
+    fn page(rounds: u32, factor: impl Fn(u32) -> f64) -> String {
+        let [mut ours, mut other] = [THALWEG, OTHER].map(Contest::new);
+        for round in 1..=rounds {
+            ours.add(Measure::default().with(START, f64::from(round) * factor(round)));
+            other.add(Measure::default().with(START, f64::from(round)));
+        }
+        let row = Row { contests: vec![ours, other], ..Row::of_one_round("start", "start-empty", []) };
+        let mut page = String::new();
+        section(&Report::of_rows(vec![row]), &mut page);
+        page
+    }
+
+    #[test]
+    fn a_verdict_needs_enough_rounds_that_agree() {
+        assert!(page(9, |_| 1.1).contains("| 1.10 (1.10-1.10) **worse** |"));
+        assert!(page(9, |_| 0.9).contains("| 0.90 (0.90-0.90) better |"));
+        assert!(page(9, |round| if round == 4 { 0.9 } else { 1.1 }).contains("| 1.10 (0.90-1.10) |"));
+        assert!(page(6, |_| 1.1).contains("| 1.10 |"));
+        assert_eq!(page(0, |_| 1.1), "");
+    }
+}
