@@ -121,7 +121,7 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, wiring: Wi
     let unsent = Unsent::of(&wiring.options.reply_memory);
     let mut connection = Connection {
         transport,
-        cx: ConnContext { peer, client: ClientSoftware::default(), session, mute: Mute::default() },
+        cx: ConnContext { peer, client: ClientSoftware::default(), session, mute: Mute::default(), is_followed: false },
         wiring,
         input,
         replies: VecDeque::new(),
@@ -136,10 +136,14 @@ pub(crate) async fn run<S: Service>(transport: Transport, peer: Peer, wiring: Wi
         muted: None,
     };
     let mut ending = pin!(shutdown.begun());
-    let mut ending_seen = false;
+    let (mut is_registered, mut ending_seen) = (false, false);
     let mut idle = pin!(tokio::time::sleep(connection.wiring.options.idle_max.unwrap_or(Duration::ZERO)));
     let end = std::future::poll_fn(|cx| {
-        if !ending_seen && ending.as_mut().poll(cx).is_ready() {
+        // A task keeps its waker, so one poll is enough until the end has begun. Each poll takes a lock that all share.
+        // A poll without budget registers nothing.
+        let may_end = !is_registered || connection.wiring.shutdown.has_changed();
+        is_registered = is_registered || tokio::task::coop::has_budget_remaining();
+        if may_end && !ending_seen && ending.as_mut().poll(cx).is_ready() {
             ending_seen = true;
             connection.closing = true;
         }
@@ -198,13 +202,18 @@ impl<S: Service> Connection<S> {
     /// Works until everything waits or others should have their turn.
     fn turn(&mut self, cx: &mut Context<'_>) -> Poll<End> {
         self.pace = Pace::default();
+        let mut give_way = false;
         for _ in 0..ROUNDS_PER_TURN {
-            let (mut progress, mut give_way) = (false, false);
+            let mut progress = false;
             match self.receive(cx) {
                 Ok(moved) => progress |= moved,
                 Err(end) => return Poll::Ready(end),
             }
             progress |= self.settle(cx);
+            // A turn sends one slice of a file at most. A connection with nothing more to send needs no further turn.
+            if give_way && !self.output.is_empty() {
+                break;
+            }
             match self.output.send(&mut self.transport, &*self.wiring.service, cx) {
                 Ok(Sent::Nothing) => {}
                 Ok(Sent::Some { bytes, slice }) => {
@@ -225,9 +234,6 @@ impl<S: Service> Connection<S> {
             if self.pace.is_over || (give_way && self.output.is_in_file()) {
                 after_the_sockets(cx);
                 return Poll::Pending;
-            }
-            if give_way {
-                break;
             }
             if !progress {
                 return Poll::Pending;
@@ -256,6 +262,11 @@ impl<S: Service> Connection<S> {
 
     /// Whether a quota keeps the peer waiting. If so, the task is woken when that is over.
     fn is_muted(&mut self, cx: &mut Context<'_>) -> bool {
+        (self.muted.is_some() || self.cx.mute.is_set()) && self.poll_mute(cx)
+    }
+
+    #[cold]
+    fn poll_mute(&mut self, cx: &mut Context<'_>) -> bool {
         if let Some(until) = self.cx.mute.take() {
             self.muted = Some(Box::pin(tokio::time::sleep_until(until)));
         }
@@ -311,6 +322,7 @@ impl<S: Service> Connection<S> {
             };
             moved = true;
             self.pace.frames += 1;
+            self.cx.is_followed = !self.input.is_drained();
             let reply = self.wiring.service.call(&mut self.cx, self.input.bytes(frame));
             self.take(reply, cx);
             self.input.set_frame_bytes_max(self.wiring.request_bytes_max(&self.cx.session));

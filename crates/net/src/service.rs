@@ -103,6 +103,11 @@ impl Mute {
     pub(crate) fn take(&self) -> Option<Instant> {
         self.0.take()
     }
+
+    /// Whether a wait was asked for since the last look.
+    pub(crate) fn is_set(&self) -> bool {
+        self.0.get().is_some()
+    }
 }
 
 /// One connection as the service sees it.
@@ -116,6 +121,8 @@ pub struct ConnContext<S> {
     pub session: S,
     /// For quotas.
     pub mute: Mute,
+    /// Bytes of a later frame have arrived with the one that is being answered.
+    pub is_followed: bool,
 }
 
 /// The answer to one frame.

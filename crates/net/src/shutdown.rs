@@ -37,6 +37,11 @@ impl Shutdown {
     /// Whether the end has begun.
     #[must_use]
     pub fn has_begun(&self) -> bool {
-        self.0.has_changed().unwrap_or(true) || self.0.borrow().is_some()
+        self.has_changed() || self.0.borrow().is_some()
+    }
+
+    /// Whether the end has begun, unless [`Shutdown::begun`] of this value has told so already. It takes no lock.
+    pub(crate) fn has_changed(&self) -> bool {
+        self.0.has_changed().unwrap_or(true)
     }
 }

@@ -248,6 +248,25 @@ async fn a_request_allocates_and_asks_the_disk_no_more_than_it_did() {
     check("the same, one right after the other", busy.cost(&produce(-1, 9)), 16.1, 4.1);
 }
 
+#[tokio::test]
+async fn five_small_batches_that_arrive_together_cost_one_write() {
+    let mut bench = Bench::start("hot-path-pipeline", "fsync");
+    let frame = produce(1, 9);
+    drop(bench.answer(&frame));
+    let before = bench.calls.load(Ordering::Relaxed);
+    let replies = [true, true, true, true, false].map(|is_followed| {
+        bench.connection.set_followed(is_followed);
+        bench.connection.call(&frame)
+    });
+    let mut cx = Context::from_waker(Waker::noop());
+    for reply in replies {
+        if let Reply::Later(mut pending) = reply {
+            assert!((0..2).any(|_| pending.as_mut().poll(&mut cx).is_ready()), "it waits for nothing");
+        }
+    }
+    assert_eq!(bench.calls.load(Ordering::Relaxed) - before, 1);
+}
+
 /// The loop and the committer of a partition wait for each other at its lock.
 #[cfg(debug_assertions)]
 #[tokio::test]

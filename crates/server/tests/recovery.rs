@@ -17,6 +17,8 @@ mod log_dirs;
 mod metadata_log;
 #[path = "recovery/moves.rs"]
 mod moves;
+#[path = "recovery/pipelines.rs"]
+mod pipelines;
 #[path = "recovery/waits.rs"]
 mod waits;
 

@@ -136,6 +136,7 @@ impl Link {
     pub(crate) fn deliver(&mut self, trace: &mut Trace) {
         let Some(frame) = self.inbound.pop_front() else { return };
         trace.absorb(&frame);
+        self.connection.set_followed(!self.inbound.is_empty());
         let reply = self.connection.call(&frame[4..]);
         self.take(reply);
     }

@@ -286,8 +286,8 @@ impl Log {
         self.append_as_leader(now, batch, epoch, Write::Through)
     }
 
-    /// As [`Log::append`], of a batch that is confirmed only after its commit. Its bytes may stay in memory until the
-    /// log is read or asked for a ticket, so that many small batches cost one write.
+    /// As [`Log::append`], of a batch that is confirmed only after its commit or [`Log::write_out`]. Its bytes may
+    /// stay in memory until the log is read or asked for a ticket, so that many small batches cost one write.
     ///
     /// # Errors
     /// As [`Log::append`]. An error of the write itself is that of the later call.
@@ -298,6 +298,12 @@ impl Log {
         epoch: LeaderEpoch,
     ) -> Result<Appended, AppendError> {
         self.append_as_leader(now, batch, epoch, Write::Buffered)
+    }
+
+    /// Whether [`Log::append_buffered`] has left batches in memory.
+    #[must_use]
+    pub fn has_buffered(&self) -> bool {
+        self.segments.last().is_some_and(|segment| !segment.unwritten().is_empty())
     }
 
     /// Writes what [`Log::append_buffered`] has left in memory.

@@ -25,11 +25,14 @@ const RECENT_BYTES: u64 = 4 << 20;
 const BUFFERED_BATCH_BYTES_MAX: usize = 16 << 10;
 /// The most that the buffer holds.
 const BUFFER_BYTES_MAX: usize = 64 << 10;
+/// A new buffer has room for so many batches like its first. Producers have five in flight, and the first is mostly
+/// written at once.
+const BUFFERED_BATCHES_USUAL: usize = 4;
 
 /// When the bytes of an append reach the file.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Write {
-    /// Before it returns.
+    /// Before it returns, in one write with the buffered ones if it is small.
     Through,
     /// At the latest when the file is read or synced next, in one write with those that follow.
     Buffered,
@@ -145,7 +148,8 @@ impl Segment {
         self.unwritten.get_or_insert_default().failure = Some(error);
     }
 
-    fn unwritten(&self) -> &[u8] {
+    /// The buffered batches.
+    pub(crate) fn unwritten(&self) -> &[u8] {
         self.unwritten.as_deref().map_or(&[], |unwritten| &unwritten.bytes)
     }
 
@@ -219,8 +223,9 @@ impl Segment {
         self.know_max_timestamp(disk, folder)?;
         // The first batch after a commit is written at once. It is often the only one, and then the committer would
         // make the writes of all partitions, one after the other.
-        let is_buffered =
-            write == Write::Buffered && self.dirty_from.is_some() && header.size <= BUFFERED_BATCH_BYTES_MAX;
+        let may_wait = write == Write::Buffered && self.dirty_from.is_some();
+        let ends_buffer = write == Write::Through && !self.unwritten().is_empty();
+        let is_buffered = (may_wait || ends_buffer) && header.size <= BUFFERED_BATCH_BYTES_MAX;
         if !is_buffered || self.unwritten().len() + header.size > BUFFER_BYTES_MAX {
             self.write_out(disk, folder)?;
         }
@@ -230,6 +235,9 @@ impl Segment {
         self.appended_from = self.appended_from.min(self.size);
         if is_buffered {
             let unwritten = self.unwritten.get_or_insert_default();
+            if unwritten.bytes.is_empty() {
+                unwritten.bytes.reserve(BUFFERED_BATCHES_USUAL * header.size);
+            }
             bytes.iter().for_each(|piece| unwritten.bytes.extend_from_slice(piece));
         } else if write != Write::ByCaller {
             let written = self.descriptor(disk, folder)?.write_all_at(bytes, self.size);
@@ -237,7 +245,7 @@ impl Segment {
         }
         self.note(disk, folder, header, self.size, index_interval)?;
         self.size += header.size as u64;
-        Ok(())
+        if ends_buffer { self.write_out(disk, folder) } else { Ok(()) }
     }
 
     /// Writes the batches that were appended with [`Write::ByCaller`]. `bytes` are all of them.
@@ -346,10 +354,20 @@ impl Segment {
         disk: &dyn Disk,
         folder: &Folder,
         from: u64,
+        wanted: impl FnMut(&BatchHeader) -> bool,
+    ) -> Result<Option<Located>, ReadError> {
+        self.scan_through(&mut [0; SCAN], (disk, folder), from, wanted)
+    }
+
+    /// As [`Segment::scan`], with reads of the size of `window`, which holds a header at least.
+    fn scan_through(
+        &mut self,
+        window: &mut [u8],
+        (disk, folder): (&dyn Disk, &Folder),
+        from: u64,
         mut wanted: impl FnMut(&BatchHeader) -> bool,
     ) -> Result<Option<Located>, ReadError> {
         let mut position = from;
-        let mut window = [0_u8; SCAN];
         let (mut start, mut len) = (position, 0_usize);
         loop {
             if position >= self.size {
@@ -357,7 +375,7 @@ impl Segment {
             }
             let inside = usize::try_from(position - start).unwrap_or(usize::MAX);
             if inside.saturating_add(BATCH_OVERHEAD) > len {
-                let want = usize::try_from(self.size - position).unwrap_or(SCAN).min(SCAN);
+                let want = usize::try_from(self.size - position).unwrap_or(usize::MAX).min(window.len());
                 let file = self.file(disk, folder)?;
                 let read = file.read_at(&mut window[..want], position);
                 len = read.map_err(DiskError::at("read", || folder.file(self.base, "log")))?;
@@ -401,7 +419,7 @@ impl Segment {
             return Ok(None);
         }
         let last = Offset(self.base.0 + i64::from(entry.relative_offset));
-        match self.scan(disk, folder, position, |_| true) {
+        match self.scan_through(&mut [0; BATCH_OVERHEAD], (disk, folder), position, |_| true) {
             Ok(found) => {
                 Ok(found.filter(|batch| batch.header.base_offset <= offset && batch.header.last_offset() == last))
             }

@@ -264,13 +264,13 @@ impl Output {
     }
 
     /// Gathers buffers up to the next range of a file, and says how many, and whether a file comes then.
-    fn gather<'s>(&'s self, slices: &mut [IoSlice<'s>; GATHER_MAX]) -> (usize, bool) {
+    fn gather<'s>(&'s self, slices: &mut [IoSlice<'s>]) -> (usize, bool) {
         let mut count = 0;
         let mut more = false;
         let mut begin = self.bytes_sent;
         let mut next_piece = self.pieces_sent;
         for outgoing in &self.queue {
-            if count == GATHER_MAX {
+            if count == slices.len() {
                 break;
             }
             let end = outgoing.files.get(next_piece).map(|piece| piece.at);
@@ -286,8 +286,11 @@ impl Output {
     }
 
     fn send_bytes(&mut self, stream: &TcpStream) -> Result<usize, SendError> {
-        let mut slices = [IoSlice::new(&[]); GATHER_MAX];
-        let (count, more) = self.gather(&mut slices);
+        let slices: &mut [IoSlice<'_>] = match self.queue.len() {
+            1 => &mut [IoSlice::new(&[])],
+            _ => &mut [IoSlice::new(&[]); GATHER_MAX],
+        };
+        let (count, more) = self.gather(slices);
         let flags = if more { SendFlags::MORE | SendFlags::NOSIGNAL } else { SendFlags::NOSIGNAL };
         let sent = stream.try_io(Interest::WRITABLE, || {
             let sent = match &slices[..count] {

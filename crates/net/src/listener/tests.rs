@@ -25,6 +25,8 @@ type Placed = (usize, Arc<dyn SendFile>, u64, usize);
 #[derive(Default)]
 struct Script {
     calls: Cell<usize>,
+    /// Calls that were told of a later frame.
+    followed: Cell<usize>,
     gate: Rc<Gate>,
     /// The answer to an `f` frame, header bytes between and around the pieces.
     files: RefCell<Vec<Placed>>,
@@ -74,8 +76,9 @@ impl Service for Script {
         self.subjects.borrow_mut().push(subject);
     }
 
-    fn call(&self, _: &mut ConnContext<()>, frame: &[u8]) -> Reply {
+    fn call(&self, cx: &mut ConnContext<()>, frame: &[u8]) -> Reply {
         self.calls.set(self.calls.get() + 1);
+        self.followed.set(self.followed.get() + usize::from(cx.is_followed));
         let echo = Outgoing::from_bytes(framed(frame));
         match frame[0] {
             b'e' => Reply::Now(echo),
@@ -255,6 +258,7 @@ async fn replies_leave_in_the_order_of_requests_though_an_early_one_is_late() {
             tokio::task::yield_now().await;
         }
         assert!(stream.try_read(&mut [0; 1]).is_err(), "nothing overtakes the late reply");
+        assert_eq!(service.followed.get(), 5, "each frame but the last came with a later one");
         gate.open();
         for expected in [&b"l2"[..], b"e4", b"l5", b"e6"] {
             assert_eq!(read_frame(&mut stream).await.expect("a reply"), expected);

@@ -81,7 +81,7 @@ pub(crate) fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &
     if !broker.has_begun() && !cx.session.is_on_controller_listener() {
         return Reply::Close("the broker does not serve yet: it has not caught up with its cluster".to_owned());
     }
-    let caller = cx.session.caller(header.client_id.as_deref(), to);
+    let caller = cx.session.caller(header.client_id.as_deref(), to).followed(cx.is_followed);
     handler(broker, &caller, Some(cx), &mut reader).unwrap_or_else(|reply| reply)
 }
 

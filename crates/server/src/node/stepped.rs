@@ -136,7 +136,8 @@ impl SteppedNode {
             certificate: None,
         };
         let session = self.service.connected(&peer);
-        let cx = ConnContext { peer, client: ClientSoftware::default(), session, mute: Mute::default() };
+        let cx =
+            ConnContext { peer, client: ClientSoftware::default(), session, mute: Mute::default(), is_followed: false };
         SteppedConnection { tasks: Rc::clone(&self.tasks), service: Rc::clone(&self.service), cx }
     }
 
@@ -334,6 +335,11 @@ impl SteppedConnection {
     pub fn call(&mut self, frame: &[u8]) -> Reply {
         let _tasks = self.tasks.set.borrow().enter();
         self.service.call(&mut self.cx, frame)
+    }
+
+    /// Says whether each frame from now on arrives together with the beginning of the next one.
+    pub fn set_followed(&mut self, is_followed: bool) {
+        self.cx.is_followed = is_followed;
     }
 
     /// Polls a reply of this connection, which may begin tasks of the node.

@@ -3,6 +3,7 @@
 //! It is made from the connection. A request that another broker forwards in an Envelope (KIP-590) will have the
 //! identity that stands in there.
 
+use crate::partitions::partition::Partition;
 use crate::request::answer::{FileRange, ReplyTo};
 use crate::request::rights::Rights;
 use crate::request::session::LoopShared;
@@ -90,11 +91,22 @@ pub(crate) struct Caller {
     to: ReplyTo,
     of_loop: Rc<LoopShared>,
     is_node: bool,
+    is_followed: bool,
 }
 
 impl Caller {
     pub(crate) fn new(identity: Arc<Identity>, to: ReplyTo, of_loop: Rc<LoopShared>) -> Self {
-        Self { identity, to, of_loop, is_node: false }
+        Self { identity, to, of_loop, is_node: false, is_followed: false }
+    }
+
+    /// Notes whether the connection's next request has begun to arrive.
+    pub(crate) fn followed(self, is_followed: bool) -> Caller {
+        Caller { is_followed, ..self }
+    }
+
+    /// Notes that a batch goes to `partition`, and guesses whether the next request brings one for it too.
+    pub(crate) fn expects_more_for(&self, partition: &Arc<Partition>) -> bool {
+        self.of_loop.produces_again(partition) && self.is_followed
     }
 
     /// The node itself, for what it does because of this caller's request but not on its behalf.

@@ -2,6 +2,7 @@
 
 use crate::authentication::login::Login;
 use crate::broker::Broker;
+use crate::partitions::partition::Partition;
 use crate::request::answer::ReplyTo;
 use crate::request::caller::{Caller, Identity, Principal, Proof};
 use crate::request::rights::Rights;
@@ -9,7 +10,7 @@ use crate::request::timers::Timers;
 use base::Monotonic;
 use protocol::ApiKey;
 use record::Scratch;
-use std::cell::{RefCell, RefMut};
+use std::cell::{Cell, RefCell, RefMut};
 use std::fmt;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -21,6 +22,8 @@ pub(crate) struct LoopShared {
     scratch: RefCell<Scratch>,
     timers: Timers,
     rights: Arc<Rights>,
+    /// The address of the partition that was last produced to. It is only compared.
+    last_produced: Cell<usize>,
 }
 
 impl fmt::Debug for LoopShared {
@@ -42,6 +45,12 @@ impl LoopShared {
     /// The loop's buffers for validation.
     pub(crate) fn scratch(&self) -> RefMut<'_, Scratch> {
         self.scratch.borrow_mut()
+    }
+
+    /// Notes that a batch goes to `partition`, and says whether the loop's last one did too.
+    pub(crate) fn produces_again(&self, partition: &Arc<Partition>) -> bool {
+        let address = Arc::as_ptr(partition).addr();
+        self.last_produced.replace(address) == address
     }
 
     /// For requests that wait.

@@ -1,5 +1,6 @@
 //! Produce (KIP-98, KIP-467, KIP-516): validates each batch while its bytes are in cache, appends it under its
-//! partition's lock, and answers at once (acks 0 and 1) or when the high watermark has passed it (acks=all).
+//! partition's lock, and answers when it is written (acks=1) or when the high watermark has passed it (acks=all).
+//! Small batches that arrive together for one partition share a write.
 
 mod schemas;
 mod transactions;
@@ -82,6 +83,7 @@ fn produce(
     (transactions, schemas): (&Settled, &Refused),
 ) -> Reply {
     let mut pending = Vec::new();
+    let mut unwritten = None;
     let mut response = ProduceResponse::default();
     let mut failed = None;
     // A request may carry a thousand batches of a few KB each, and the whole of it is one turn of the loop.
@@ -96,8 +98,12 @@ fn produce(
                 (Ok(_), Some(rejection)) => Err(rejection.clone().into()),
                 (Ok(new), None) => produce_one(broker, caller, request, (topic, data, new), &mut decompressed_left),
             };
-            if let Err(error) = &outcome {
-                failed = Some(error.refusal.clone());
+            match &outcome {
+                Ok(Produced { partition, written }) if written.is_buffered && request.acks == 1 => {
+                    unwritten = Some(Arc::clone(partition));
+                }
+                Ok(_) => {}
+                Err(error) => failed = Some(error.refusal.clone()),
             }
             let (answer, wait) = partition_answer(data.index, outcome, caller.version());
             if let (Some((partition, awaited, is_queued)), ACKS_ALL) = (wait, request.acks) {
@@ -115,7 +121,29 @@ fn produce(
     if failed.is_some() && caller.version() >= LEADERS_SINCE {
         response.node_endpoints = leaders(broker, caller, &response);
     }
-    answer(broker, caller, request, response, pending, failed)
+    match unwritten {
+        Some(partition) => answer_when_written(caller, response, partition),
+        None => answer(broker, caller, request, response, pending, failed),
+    }
+}
+
+/// Answers a request with acks=1 whose only batch is buffered. The requests that came with it are appended first.
+fn answer_when_written(caller: &Caller, response: ProduceResponse<'_>, partition: Arc<Partition>) -> Reply {
+    let (caller, mut response) = (caller.clone(), response.into_owned());
+    Reply::Later(Box::pin(async move {
+        until_polled_again().await;
+        if let Err(refusal) = partition.write_out() {
+            refuse(&mut response.responses[0].partition_responses[0], refusal);
+        }
+        caller.later(&response)
+    }))
+}
+
+/// Takes back the answer that a batch was appended.
+fn refuse(answer: &mut PartitionProduceResponse<'_>, refusal: Refusal) {
+    answer.error_code = refusal.code.code();
+    answer.error_message = Some(refusal.message);
+    answer.base_offset = -1;
 }
 
 /// Where the leaders are that the answer names, so that the client need not ask (KIP-951).
@@ -166,10 +194,7 @@ fn answer(
             wait_for_acks(&broker, caller.timers(), open, &signal, deadline, &mut refused).await;
         }
         for (ack, refusal) in refused {
-            let answer = &mut response.responses[ack.topic].partition_responses[ack.index];
-            answer.error_code = refusal.code.code();
-            answer.error_message = Some(refusal.message);
-            answer.base_offset = -1;
+            refuse(&mut response.responses[ack.topic].partition_responses[ack.index], refusal);
         }
         caller.later(&response)
     }))
@@ -341,7 +366,12 @@ fn produce_one(
     let validated = record::validate(bytes, &policy, &mut scratch);
     *decompressed_left = decompressed_left.saturating_sub(scratch.take_decompressed());
     let batch = validated.map_err(|rejection| rejected(rejection, bytes, &partition))?;
-    match partition.append_produced(&batch, request.acks, new, policy.now) {
+    let is_only_batch = request.topic_data.len() == 1 && topic.partition_data.len() == 1;
+    let written = match request.acks == 1 && is_only_batch && caller.expects_more_for(&partition) {
+        true => partition.append_followed(&batch, new, policy.now),
+        false => partition.append_produced(&batch, request.acks, new, policy.now),
+    };
+    match written {
         Ok(written) => {
             let (len, records) = (bytes.len() as u64, u64::from(batch.record_count().unsigned_abs()));
             broker.metrics.produced_bytes.add(len);
@@ -386,7 +416,7 @@ fn partition_answer(
     version: i16,
 ) -> (PartitionProduceResponse<'static>, Wait) {
     match outcome {
-        Ok(Produced { partition, written: Written { appended, awaited, is_queued } }) => {
+        Ok(Produced { partition, written: Written { appended, awaited, is_queued, .. } }) => {
             let answer = PartitionProduceResponse {
                 index,
                 base_offset: appended.first_offset.0,

@@ -1,6 +1,6 @@
 //! Appending to a partition: the checks of a produced batch, and who asks for its commit.
 
-use super::{Event, Partition, Queued, offline, wake};
+use super::{Event, Partition, Queued, State, offline, wake};
 use base::{Awaited, ErrorCode, LeaderEpoch, Offset, Refusal, Timestamp};
 use config::CompressionType;
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
@@ -16,6 +16,9 @@ pub(super) enum Asks {
     Append,
     /// Its caller, when it has appended everything that it has: see [`super::Together`].
     Caller,
+    /// As [`Asks::Caller`], and the caller also asks for the write of records with acks=1: see
+    /// [`Partition::write_out`].
+    CallerWhoWrites,
 }
 
 /// A batch that was appended.
@@ -27,13 +30,16 @@ pub(crate) struct Written {
     pub(crate) awaited: Option<Awaited>,
     /// Records before it are not committed yet.
     pub(crate) is_queued: bool,
+    /// The log's last batches are not in its file yet.
+    pub(crate) is_buffered: bool,
 }
 
 impl Written {
-    fn new(appended: Appended, epoch: LeaderEpoch, high_watermark: Offset) -> Written {
+    fn new(appended: Appended, epoch: LeaderEpoch, state: &State) -> Written {
+        let (high_watermark, is_buffered) = (state.replica.high_watermark(), state.log.has_buffered());
         let awaited = Awaited { end: appended.last_offset.plus(1), epoch };
         let is_queued = appended.first_offset > high_watermark;
-        Written { appended, awaited: (awaited.end > high_watermark).then_some(awaited), is_queued }
+        Written { appended, awaited: (awaited.end > high_watermark).then_some(awaited), is_queued, is_buffered }
     }
 }
 
@@ -118,12 +124,51 @@ impl Partition {
         new: Option<NewTransaction>,
         now: Timestamp,
     ) -> Result<Written, Refusal> {
+        self.append_for_producer(batch, acks, Asks::Caller, new, now)
+    }
+
+    /// As [`Partition::append_produced`] with acks=1, of a batch that more are about to follow. When it
+    /// [`Written::is_buffered`], it must not be confirmed before [`Partition::write_out`].
+    pub(crate) fn append_followed(
+        self: &Arc<Self>,
+        batch: &ValidBatch<'_>,
+        new: Option<NewTransaction>,
+        now: Timestamp,
+    ) -> Result<Written, Refusal> {
+        self.append_for_producer(batch, 1, Asks::CallerWhoWrites, new, now)
+    }
+
+    /// Writes the buffered batches to the log's file.
+    ///
+    /// # Errors
+    /// KAFKA_STORAGE_ERROR when this write or an earlier one has failed. The log dir goes offline then.
+    pub(crate) fn write_out(&self) -> Result<(), Refusal> {
+        let mut state = self.lock();
+        let written = match state.log.offline() {
+            Some(error) => Err(error.clone()),
+            None => state.log.write_out(),
+        };
+        drop(state);
+        written.map_err(|error| {
+            self.home.load().committer.break_with(&error);
+            offline(&error)
+        })
+    }
+
+    fn append_for_producer(
+        self: &Arc<Self>,
+        batch: &ValidBatch<'_>,
+        acks: i16,
+        asks: Asks,
+        new: Option<NewTransaction>,
+        now: Timestamp,
+    ) -> Result<Written, Refusal> {
         self.home.load().room.take(batch.header().size)?;
         let check = |log: &Log| match batch.header().is_transactional() {
             true => log.producers().check_transaction(batch.header(), new),
             false => Ok(()),
         };
-        self.append(batch, acks, Asks::Caller, check, now)
+        self.append(batch, acks, asks, check, now)
     }
 
     /// Ends a transaction here. `None` when the log says so already; else the records that have to be committed.
@@ -178,7 +223,8 @@ impl Partition {
             return Err(Refusal::new(ErrorCode::RecordListTooLarge, why));
         }
         let (_, epoch) = state.replica.leader();
-        let appended = match acks == -1 && state.replica.is_fsync() {
+        // Under `pagecache` a record counts as soon as it is appended, so it has to be in the file by then.
+        let appended = match (acks == -1 || asks == Asks::CallerWhoWrites) && state.replica.is_fsync() {
             true => state.log.append_buffered(now, batch, epoch),
             false => state.log.append(now, batch, epoch),
         };
@@ -194,7 +240,7 @@ impl Partition {
         };
         if appended.duplicate {
             let epoch = state.log.epochs().epoch_of(appended.last_offset).unwrap_or(epoch);
-            return Ok(Written::new(appended, epoch, state.replica.high_watermark()));
+            return Ok(Written::new(appended, epoch, &state));
         }
         let end = state.log.log_end();
         // An observer of the partition looks at its high watermark after an append of its own.
@@ -202,7 +248,7 @@ impl Partition {
         if !state.is_gathering() {
             woken.extend(state.followers());
         }
-        let written = Written::new(appended, epoch, state.replica.high_watermark());
+        let written = Written::new(appended, epoch, &state);
         let has_reader = state.readers.iter().any(|(_, event)| *event == Event::Visible);
         let is_waited_for = acks == -1 || !state.commits.is_empty() || has_reader;
         let enqueue = match asks {

@@ -1,0 +1,89 @@
+//! Batches with acks=1 that arrive together share a write. None of them is confirmed before that write has succeeded.
+
+use super::{Driven, STORAGE_ERROR, format};
+use net::Reply;
+use protocol::frame::{decode_response_header, encode_request};
+use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::messages::produce_response::ProduceResponse;
+use protocol::wire::{Decode, Reader, Records, Request};
+use record::{BatchBuilder, BatchOptions, NewRecord};
+use std::path::Path;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use storage::{Disk, DiskFault, FaultyMemDisk};
+
+const VERSION: i16 = 11;
+
+/// A node with one batch in `t-0` that is written and not committed.
+fn begin(disk: &FaultyMemDisk) -> Driven {
+    format(disk, &["/d1"]);
+    let mut driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);
+    driven.create("t", 1);
+    assert_eq!(driven.produce("t", 1, 1), [0]);
+    driven
+}
+
+fn segment_bytes(disk: &FaultyMemDisk) -> u64 {
+    disk.file_len(Path::new("/d1/t-0/00000000000000000000.log")).expect("the segment is there")
+}
+
+/// Hands the node a batch like the first one, and polls its answer once as a connection does.
+fn send(driven: &mut Driven, is_followed: bool) -> Reply {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(&NewRecord { value: Some(&[7; 100]), ..NewRecord::default() });
+    let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };
+    let topic = TopicProduceData { name: "t".into(), partition_data: vec![data], ..TopicProduceData::default() };
+    let request = ProduceRequest { acks: 1, topic_data: vec![topic], ..ProduceRequest::default() };
+    let frame = encode_request(ProduceRequest::KEY, VERSION, 7, None, &request).expect("a request");
+    driven.connection.set_followed(is_followed);
+    let mut reply = driven.connection.call(&frame[4..]);
+    if let Reply::Later(pending) = &mut reply {
+        assert!(pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_pending());
+    }
+    reply
+}
+
+/// The error code and the offset that a reply tells when its turn has come.
+fn answer(reply: Reply) -> (i16, i64) {
+    let outgoing = match reply {
+        Reply::Now(outgoing) => outgoing,
+        Reply::Later(mut pending) => match pending.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+            Poll::Ready(outgoing) => outgoing.expect("an answer"),
+            Poll::Pending => panic!("acks=1 waits for nothing"),
+        },
+        other => panic!("{other:?}"),
+    };
+    let mut reader = Reader::new(&outgoing.bytes[4..]);
+    decode_response_header(&mut reader, ProduceRequest::KEY, VERSION).expect("a header");
+    let response = ProduceResponse::decode(&mut reader, VERSION).expect("a response");
+    let answer = &response.responses[0].partition_responses[0];
+    (answer.error_code, answer.base_offset)
+}
+
+#[tokio::test]
+async fn a_buffered_batch_is_in_its_file_when_it_is_confirmed_even_if_no_other_follows() {
+    let disk = FaultyMemDisk::new(1);
+    let mut driven = begin(&disk);
+    let batch_bytes = segment_bytes(&disk);
+    let [first, second] = [(); 2].map(|()| send(&mut driven, true));
+    assert_eq!(segment_bytes(&disk), batch_bytes, "both are buffered");
+    assert_eq!(answer(first), (0, 1));
+    assert_eq!(segment_bytes(&disk), 3 * batch_bytes);
+    assert_eq!(answer(second), (0, 2));
+}
+
+#[tokio::test]
+async fn r25_a_shared_write_that_fails_confirms_none_of_its_batches() {
+    for fault in [DiskFault::Write, DiskFault::ShortWrite] {
+        // The write is made by the last append, or else by the first answer.
+        for is_last_followed in [false, true] {
+            let disk = FaultyMemDisk::new(1);
+            let mut driven = begin(&disk);
+            disk.inject(fault, 0);
+            let replies = [true, true, is_last_followed].map(|is_followed| send(&mut driven, is_followed));
+            assert_eq!(replies.map(answer), [(STORAGE_ERROR, -1); 3], "{fault:?}, {is_last_followed}");
+            driven.wait(1);
+            assert!(driven.node.partitions().iter().all(|view| view.is_offline));
+        }
+    }
+}
