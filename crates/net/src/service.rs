@@ -121,7 +121,8 @@ pub struct ConnContext<S> {
     pub session: S,
     /// For quotas.
     pub mute: Mute,
-    /// Bytes of a later frame have arrived with the one that is being answered.
+    /// Bytes of a later frame have arrived with the one that is being answered. Its [`Reply::Later`] is then polled a
+    /// second time without a wake.
     pub is_followed: bool,
 }
 

@@ -136,7 +136,9 @@ impl Link {
     pub(crate) fn deliver(&mut self, trace: &mut Trace) {
         let Some(frame) = self.inbound.pop_front() else { return };
         trace.absorb(&frame);
-        self.connection.set_followed(!self.inbound.is_empty());
+        let is_followed = !self.inbound.is_empty();
+        self.connection.set_followed(is_followed);
+        self.woken.0.fetch_or(is_followed, Ordering::Relaxed);
         let reply = self.connection.call(&frame[4..]);
         self.take(reply);
     }

@@ -104,6 +104,11 @@ impl Caller {
         Caller { is_followed, ..self }
     }
 
+    /// See [`net::ConnContext::is_followed`].
+    pub(crate) fn is_followed(&self) -> bool {
+        self.is_followed
+    }
+
     /// Notes that a batch goes to `partition`, and guesses whether the next request brings one for it too.
     pub(crate) fn expects_more_for(&self, partition: &Arc<Partition>) -> bool {
         self.of_loop.produces_again(partition) && self.is_followed

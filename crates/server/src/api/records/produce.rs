@@ -131,7 +131,7 @@ fn produce(
 fn answer_when_written(caller: &Caller, response: ProduceResponse<'_>, partition: Arc<Partition>) -> Reply {
     let (caller, mut response) = (caller.clone(), response.into_owned());
     Reply::Later(Box::pin(async move {
-        until_polled_again().await;
+        until_polled_again(&caller).await;
         if let Err(refusal) = partition.write_out() {
             refuse(&mut response.responses[0].partition_responses[0], refusal);
         }
@@ -188,7 +188,7 @@ fn answer(
     let open = join(pending, &signal, &mut refused);
     Reply::Later(Box::pin(async move {
         if open.iter().any(|ack| ack.is_queued) {
-            until_polled_again().await;
+            until_polled_again(&caller).await;
         }
         if !signal.is_fulfilled() {
             wait_for_acks(&broker, caller.timers(), open, &signal, deadline, &mut refused).await;
@@ -219,13 +219,16 @@ fn join(pending: Vec<PendingAck>, signal: &Arc<Signal>, refused: &mut Vec<(Pendi
 
 /// A connection polls an answer when it is made, and again when those before it have left. Most batches of a pipeline
 /// are committed by then, so they never need a timer or a waker.
-async fn until_polled_again() {
+async fn until_polled_again(caller: &Caller) {
     let mut is_first = true;
     std::future::poll_fn(|cx| {
         if !std::mem::take(&mut is_first) {
             return Poll::Ready(());
         }
-        cx.waker().wake_by_ref();
+        // A connection that is woken in the middle of a pipeline could not give way to the other sockets (S16).
+        if !caller.is_followed() {
+            cx.waker().wake_by_ref();
+        }
         Poll::Pending
     })
     .await;

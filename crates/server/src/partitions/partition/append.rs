@@ -141,9 +141,11 @@ impl Partition {
     /// Writes the buffered batches to the log's file.
     ///
     /// # Errors
-    /// KAFKA_STORAGE_ERROR when this write or an earlier one has failed. The log dir goes offline then.
+    /// KAFKA_STORAGE_ERROR when this write or an earlier one has failed; the log dir goes offline then. Also when the
+    /// partition was removed with its buffer.
     pub(crate) fn write_out(&self) -> Result<(), Refusal> {
         let mut state = self.lock();
+        state.check_exists()?;
         let written = match state.log.offline() {
             Some(error) => Err(error.clone()),
             None => state.log.write_out(),
