@@ -340,6 +340,14 @@ impl MetadataQuorum {
         self.publisher.borrowed()
     }
 
+    /// All metadata that are known to be committed, also those that are still being published. It may take long.
+    ///
+    /// Partitions and coordinators hear of a change before [`MetadataQuorum::image`] shows it. Their threads have to
+    /// look here before they take a topic for deleted.
+    pub fn committed_image(&self) -> MetadataImage {
+        self.publisher.latest()
+    }
+
     /// Publishes what is committed by now; false when nothing was left to publish.
     pub fn publish(&self) -> bool {
         self.publisher.publish()

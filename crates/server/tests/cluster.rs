@@ -7,6 +7,7 @@ mod cluster {
     mod lag;
     pub(crate) mod login;
     pub(crate) mod nodes;
+    mod publishing;
     mod settings;
     mod shares;
     mod streams;

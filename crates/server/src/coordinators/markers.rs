@@ -199,7 +199,10 @@ fn tell(broker: &Arc<Broker>, errand: Errand<Transactions>, elsewhere: &mut Else
         for partition in partitions {
             match found.and_then(|found| found.partition(partition)).map(|partition| partition.leader) {
                 // It was deleted with all that was in it.
-                None => settled.push((topic.clone(), partition, ErrorCode::None)),
+                None if is_deleted(broker, &topic, partition) => {
+                    settled.push((topic.clone(), partition, ErrorCode::None))
+                }
+                None => settled.push((topic.clone(), partition, ErrorCode::UnknownTopicOrPartition)),
                 Some(NodeId::NONE) => settled.push((topic.clone(), partition, ErrorCode::LeaderNotAvailable)),
                 Some(leader) if leader == broker.node_id => own.push((topic.clone(), partition)),
                 Some(leader) => others.entry(leader).or_default().entry(topic.clone()).or_default().push(partition),
@@ -213,6 +216,12 @@ fn tell(broker: &Arc<Broker>, errand: Errand<Transactions>, elsewhere: &mut Else
         about.report(broker, settled.into_iter());
     }
     (!own.is_empty()).then(|| write_own(broker, about, (end, markers.version >= 2), own))
+}
+
+/// Whether a partition that the published metadata lack is gone. It may instead have come with the change that has
+/// brought the shard here.
+fn is_deleted(broker: &Broker, topic: &str, partition: i32) -> bool {
+    broker.quorum.committed_image().topics().by_name(topic).is_none_or(|topic| topic.partition(partition).is_none())
 }
 
 fn write_own(

@@ -159,7 +159,7 @@ impl State {
 /// Reads the chunks that the log has of a shard's groups, to go on with them.
 async fn resume(broker: &Broker, index: i32, now: Timestamp) {
     let mut records: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
-    if log::exists(&broker.image()) {
+    if log::exists(&broker.quorum.committed_image()) {
         let mut see = |key: &[u8], value: Option<&[u8]>| drop(records.insert(key.to_vec(), value.map(<[u8]>::to_vec)));
         if let Err(why) = log::read(broker, index, &mut see).await {
             tracing::debug!(index, %why, "the history of the lag of groups cannot be read");

@@ -105,19 +105,23 @@ impl Cluster {
 
     /// Starts a node.
     pub(crate) fn run(&mut self, id: i32) {
-        self.run_on(id, Environment::real().disk);
+        self.run_in(id, Environment::real());
     }
 
     /// Starts a node that reaches its files through `disk`.
     pub(crate) fn run_on(&mut self, id: i32, disk: Arc<dyn storage::Disk>) {
+        self.run_in(id, Environment { disk, ..Environment::real() });
+    }
+
+    /// Starts a node in `real`, with a seed and a date of the cluster's.
+    pub(crate) fn run_in(&mut self, id: i32, real: Environment) {
         let properties = self.properties(id);
         let startup = NodeConfig::from_properties(&properties).expect("a sound configuration");
         let ahead = Arc::clone(&self.ahead);
         let member = self.member(id);
         member.starts += 1;
         let seed = u64::try_from(id).expect("small") * 1_000 + member.starts;
-        let real = Environment::real();
-        let environment = Environment { seed, disk, clock: Arc::new(Ahead(Arc::clone(&real.clock), ahead)), ..real };
+        let environment = Environment { seed, clock: Arc::new(Ahead(Arc::clone(&real.clock), ahead)), ..real };
         member.node = Some(Node::start(startup.config, environment).expect("the node starts"));
     }
 
