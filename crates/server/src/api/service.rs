@@ -71,7 +71,7 @@ impl Service for NodeService {
             }
             reply = charge.to(reply);
         }
-        measured(Arc::clone(&self.broker), (key.map(ApiKey::code), started), reply)
+        measured(&self.broker, (key.map(ApiKey::code), started), reply)
     }
 
     fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<Warming> {
@@ -84,27 +84,28 @@ impl Service for NodeService {
 }
 
 /// Counts the request once it is answered: its API, and when it came.
-fn measured(broker: Arc<Broker>, (key, started): (Option<i16>, Monotonic), reply: Reply) -> Reply {
+fn measured(broker: &Arc<Broker>, (key, started): (Option<i16>, Monotonic), reply: Reply) -> Reply {
     let count = move |broker: &Broker, failed: bool| {
         broker.metrics.request(key, broker.clock.monotonic().since(started), failed);
     };
-    match &reply {
-        Reply::Now(outgoing) => count(&broker, outgoing.has_error),
-        Reply::Last(..) | Reply::Close(_) => count(&broker, true),
-        Reply::Nothing => count(&broker, false),
-        Reply::Later(_) | Reply::Undecided(_) => {}
-    }
     match reply {
-        Reply::Later(pending) => Reply::Later(Box::pin(async move {
-            let answer = pending.await;
-            count(&broker, answer.as_ref().is_none_or(|outgoing| outgoing.has_error));
-            answer
-        })),
-        Reply::Undecided(undecided) => {
-            Reply::Undecided(Box::pin(async move { measured(broker, (key, started), undecided.await) }))
+        Reply::Now(ref outgoing) => count(broker, outgoing.has_error),
+        Reply::Last(..) | Reply::Close(_) => count(broker, true),
+        Reply::Nothing => count(broker, false),
+        Reply::Later(pending) => {
+            let broker = Arc::clone(broker);
+            return Reply::Later(Box::pin(async move {
+                let answer = pending.await;
+                count(&broker, answer.as_ref().is_none_or(|outgoing| outgoing.has_error));
+                answer
+            }));
         }
-        reply => reply,
+        Reply::Undecided(undecided) => {
+            let broker = Arc::clone(broker);
+            return Reply::Undecided(Box::pin(async move { measured(&broker, (key, started), undecided.await) }));
+        }
     }
+    reply
 }
 
 /// Counts what happens on connections.

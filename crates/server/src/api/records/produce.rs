@@ -39,6 +39,7 @@ const MAGIC_AT: usize = 16;
 const ATTRIBUTES_AT: usize = 22;
 const CODEC_MASK: u8 = 0x07;
 const ZSTD: u8 = 4;
+const TRANSACTIONAL: u8 = 0x10;
 
 /// A batch that still has to be confirmed.
 struct PendingAck {
@@ -53,6 +54,10 @@ struct PendingAck {
 }
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceRequest<'_>) -> Reply {
+    let mut batches = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
+    if !broker.partitions.want_schemas() && batches.all(|data| attributes(data) & TRANSACTIONAL == 0) {
+        return produce(broker, caller, request, (const { &Settled::new() }, const { &Refused::new() }));
+    }
     let mut check = Check::of(broker, caller, request);
     match Beginning::of(broker, caller, request) {
         Ok(beginning) if beginning.is_settled() && check.is_settled() => {
