@@ -30,6 +30,7 @@ SECTIONS { .text.common : { *(
 .text._ZN105_$LT$protocol..messages..api_versions_response..FinalizedFeatureKey$u20$as$u20$protocol..wire..Encode$GT$3put17h*
 .text._ZN105_$LT$protocol..messages..describe_acls_request..DescribeAclsRequest$u20$as$u20$protocol..wire..Encode$GT$3put17h*
 .text._ZN105_$LT$protocol..messages..list_offsets_request..ListOffsetsPartition$u20$as$u20$protocol..wire..Encode$GT$3put17h*
+.text._ZN106_$LT$core..iter..adapters..GenericShunt$LT$I$C$R$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$8try_fold17h*
 .text._ZN106_$LT$core..iter..adapters..chain..Chain$LT$A$C$B$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4fold17h*
 .text._ZN106_$LT$core..iter..adapters..chain..Chain$LT$A$C$B$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
 .text._ZN108_$LT$alloc..collections..btree..map..Iter$LT$K$C$V$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
@@ -82,6 +83,7 @@ SECTIONS { .text.common : { *(
 .text._ZN11http_server7service7Service5start28_$u7b$$u7b$closure$u7d$$u7d$28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN11parking_lot7condvar7Condvar15notify_one_slow17h*
 .text._ZN11parking_lot7condvar7Condvar19wait_until_internal17h*
+.text._ZN11parking_lot9raw_mutex8RawMutex11unlock_slow17h*
 .text._ZN11parking_lot9raw_mutex8RawMutex9lock_slow17h*
 .text._ZN11replication14fetch_sessions13FetchSessions5begin17h*
 .text._ZN11replication14fetch_sessions13FetchSessions6answer17h*
@@ -115,6 +117,7 @@ SECTIONS { .text.common : { *(
 .text._ZN139_$LT$protocol..messages..describe_user_scram_credentials_request..DescribeUserScramCredentialsRequest$u20$as$u20$protocol..wire..Encode$GT$3put17h*
 .text._ZN142_$LT$alloc..vec..Vec$LT$T$C$A1$GT$$u20$as$u20$alloc..vec..spec_extend..SpecExtend$LT$T$C$alloc..vec..into_iter..IntoIter$LT$T$C$A2$GT$$GT$$GT$11spec_extend17h*
 .text._ZN148_$LT$hyper..service..util..ServiceFn$LT$F$C$ReqBody$GT$$u20$as$u20$hyper..service..service..Service$LT$http..request..Request$LT$ReqBody$GT$$GT$$GT$4call17h*
+.text._ZN16parking_lot_core11parking_lot10ThreadData3new17h*
 .text._ZN16parking_lot_core11parking_lot16lock_bucket_pair17h*
 .text._ZN16parking_lot_core11parking_lot19lock_bucket_checked17h*
 .text._ZN17imbl_sized_chunks11sized_chunk18Chunk$LT$A$C$_$GT$6insert17h*
@@ -134,10 +137,10 @@ SECTIONS { .text.common : { *(
 .text._ZN3net10connection19Connection$LT$S$GT$6decide17h*
 .text._ZN3net10connection19Connection$LT$S$GT$6settle17h*
 .text._ZN3net10connection19Connection$LT$S$GT$7enqueue17h*
-.text._ZN3net10connection19Connection$LT$S$GT$8is_muted17h*
 .text._ZN3net10connection3run28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN3net10connection4Pace12admits_frame17h*
 .text._ZN3net10connection5input14Input$LT$P$GT$6charge17h*
+.text._ZN3net10connection6output13count_for_key17h*
 .text._ZN3net10connection6output6Output10is_in_file17h*
 .text._ZN3net10connection6output6Output10send_bytes17h*
 .text._ZN3net10connection6output6Output12advance_file17h*
@@ -212,6 +215,7 @@ SECTIONS { .text.common : { *(
 .text._ZN4core3ptr101drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$$LP$alloc..sync..Arc$LT$str$GT$$C$i32$RP$$GT$$GT$17h*
 .text._ZN4core3ptr101drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$server..api..records..produce..PendingAck$GT$$GT$17h*
 .text._ZN4core3ptr101drop_in_place$LT$arc_swap..Guard$LT$alloc..sync..Arc$LT$config..topic_config..TopicConfig$GT$$GT$$GT$17h*
+.text._ZN4core3ptr101drop_in_place$LT$core..option..Option$LT$alloc..boxed..Box$LT$storage..segment..Unwritten$GT$$GT$$GT$17h*
 .text._ZN4core3ptr101drop_in_place$LT$protocol..messages..alter_partition_reassignments_request..ReassignablePartition$GT$17h*
 .text._ZN4core3ptr101drop_in_place$LT$server..api..groups..find_coordinator..create_topic..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
 .text._ZN4core3ptr101drop_in_place$LT$server..api..transactions..init_producer_id..handle..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
@@ -263,10 +267,8 @@ SECTIONS { .text.common : { *(
 .text._ZN4core3ptr113drop_in_place$LT$alloc..vec..Vec$LT$protocol..messages..describe_configs_response..DescribeConfigsSynonym$GT$$GT$17h*
 .text._ZN4core3ptr113drop_in_place$LT$alloc..vec..Vec$LT$protocol..messages..describe_log_dirs_response..DescribeLogDirsResult$GT$$GT$17h*
 .text._ZN4core3ptr113drop_in_place$LT$alloc..vec..Vec$LT$protocol..messages..offset_commit_response..OffsetCommitResponseTopic$GT$$GT$17h*
-.text._ZN4core3ptr113drop_in_place$LT$core..option..Option$LT$alloc..vec..Vec$LT$protocol..metadata_record..MetadataRecord$GT$$GT$$GT$17h*
 .text._ZN4core3ptr113drop_in_place$LT$core..option..Option$LT$core..option..Option$LT$server..partitions..opening..Missing$GT$$GT$$GT$17h*
 .text._ZN4core3ptr114drop_in_place$LT$alloc..vec..Vec$LT$alloc..sync..Arc$LT$server..partitions..partition..waiters..Signal$GT$$GT$$GT$17h*
-.text._ZN4core3ptr114drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$$LP$base..uuid..Uuid$C$alloc..sync..Arc$LT$str$GT$$RP$$GT$$GT$17h*
 .text._ZN4core3ptr114drop_in_place$LT$protocol..messages..list_partition_reassignments_response..ListPartitionReassignmentsResponse$GT$17h*
 .text._ZN4core3ptr115drop_in_place$LT$alloc..collections..btree..map..BTreeMap$LT$base..ids..NodeId$C$raft..quorum..ReplicaState$GT$$GT$17h*
 .text._ZN4core3ptr115drop_in_place$LT$alloc..collections..btree..map..BTreeMap$LT$base..uuid..Uuid$C$alloc..sync..Arc$LT$str$GT$$GT$$GT$17h*
@@ -331,7 +333,6 @@ SECTIONS { .text.common : { *(
 .text._ZN4core3ptr142drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$$LP$server..partitions..opening..Missing$C$server..partitions..opening..Opened$RP$$GT$$GT$17h*
 .text._ZN4core3ptr143drop_in_place$LT$tokio..runtime..task..core..Stage$LT$console..search..answer..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
 .text._ZN4core3ptr144drop_in_place$LT$core..iter..adapters..peekable..Peekable$LT$alloc..vec..into_iter..IntoIter$LT$server..partitions..opening..Missing$GT$$GT$$GT$17h*
-.text._ZN4core3ptr144drop_in_place$LT$std..sync..poison..mutex..Mutex$LT$core..option..Option$LT$alloc..boxed..Box$LT$dyn$u20$storage..disk..DiskLock$GT$$GT$$GT$$GT$17h*
 .text._ZN4core3ptr145drop_in_place$LT$alloc..vec..into_iter..IntoIter$LT$alloc..sync..Arc$LT$server..coordinators..host..Host$LT$group..groups..Groups$GT$$GT$$GT$$GT$17h*
 .text._ZN4core3ptr145drop_in_place$LT$tokio..time..timeout..Timeout$LT$tokio..net..tcp..stream..TcpStream..connect$LT$$RF$str$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
 .text._ZN4core3ptr146drop_in_place$LT$alloc..vec..Vec$LT$$LP$$LP$replication..fetch_sessions..SessionTopic$C$i32$RP$$C$replication..fetch_sessions..Fetched$RP$$GT$$GT$17h*
@@ -407,7 +408,6 @@ SECTIONS { .text.common : { *(
 .text._ZN4core3ptr317drop_in_place$LT$tokio..runtime..task..core..Cell$LT$http_server..serve$LT$console..answer..$u7b$$u7b$closure$u7d$$u7d$$C$console..serve..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$alloc..sync..Arc$LT$tokio..task..local..Shared$GT$$GT$$GT$17h*
 .text._ZN4core3ptr324drop_in_place$LT$core..iter..adapters..map..Map$LT$alloc..vec..into_iter..IntoIter$LT$alloc..sync..Arc$LT$str$GT$$GT$$C$alloc..collections..btree..set..BTreeSet$LT$alloc..sync..Arc$LT$str$GT$$GT$..from_sorted_iter$LT$alloc..vec..into_iter..IntoIter$LT$alloc..sync..Arc$LT$str$GT$$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
 .text._ZN4core3ptr342drop_in_place$LT$alloc..boxed..Box$LT$tokio..runtime..task..core..Cell$LT$http_server..serve$LT$console..answer..$u7b$$u7b$closure$u7d$$u7d$$C$console..serve..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$alloc..sync..Arc$LT$tokio..task..local..Shared$GT$$GT$$GT$$GT$17h*
-.text._ZN4core3ptr342drop_in_place$LT$core..iter..adapters..flatten..FlatMap$LT$core..slice..iter..Iter$LT$base..uuid..Uuid$GT$$C$core..iter..adapters..chain..Chain$LT$core..option..IntoIter$LT$alloc..sync..Arc$LT$str$GT$$GT$$C$core..option..IntoIter$LT$alloc..sync..Arc$LT$str$GT$$GT$$GT$$C$group..groups..Groups..on_metadata..$u7b$$u7b$closure$u7d$$u7d$$GT$$GT$17h*
 .text._ZN4core3ptr349drop_in_place$LT$tokio..sync..once_cell..OnceCell$LT$alloc..rc..Rc$LT$registry..users..User$GT$$GT$..get_or_try_init$LT$schemas..registry..refusal..Refusal$C$registry..users..Users..find..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$registry..users..Users..without_name..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
 .text._ZN4core3ptr35drop_in_place$LT$http..uri..Uri$GT$17h*
 .text._ZN4core3ptr361drop_in_place$LT$tokio..sync..once_cell..OnceCell$LT$client..client..Client$GT$..get_or_try_init$LT$client..error..Error$C$console..Service..own..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$console..Service..own..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$LT$i32$GT$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
@@ -462,7 +462,6 @@ SECTIONS { .text.common : { *(
 .text._ZN4core3ptr52drop_in_place$LT$net..connection..output..Output$GT$17h*
 .text._ZN4core3ptr52drop_in_place$LT$schemas..registry..state..State$GT$17h*
 .text._ZN4core3ptr52drop_in_place$LT$server..request..caller..Caller$GT$17h*
-.text._ZN4core3ptr53drop_in_place$LT$group..streams..configs..Configs$GT$17h*
 .text._ZN4core3ptr546drop_in_place$LT$client..client..Client..with_retries_unless$LT$alloc..vec..Vec$LT$authorizer..acl..Acl$GT$$C$client..admin..rights..$LT$impl$u20$client..admin..Admin$GT$..acls..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$client..client..Client..with_retries$LT$alloc..vec..Vec$LT$authorizer..acl..Acl$GT$$C$client..admin..rights..$LT$impl$u20$client..admin..Admin$GT$..acls..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
 .text._ZN4core3ptr546drop_in_place$LT$client..client..Client..with_retries_unless$LT$client..admin..topics..CreatedTopic$C$client..admin..topics..$LT$impl$u20$client..admin..Admin$GT$..create_topic..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$C$client..client..Client..with_retries$LT$client..admin..topics..CreatedTopic$C$client..admin..topics..$LT$impl$u20$client..admin..Admin$GT$..create_topic..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$..$u7b$$u7b$closure$u7d$$u7d$$GT$..$u7b$$u7b$closure$u7d$$u7d$$GT$17h*
 .text._ZN4core3ptr54drop_in_place$LT$$u5b$console..filter..Filter$u5d$$GT$17h*
@@ -720,6 +719,7 @@ SECTIONS { .text.common : { *(
 .text._ZN4core3str7pattern14TwoWaySearcher4next17h*
 .text._ZN4core4hash11BuildHasher8hash_one17h*
 .text._ZN4core4iter6traits8iterator8Iterator9partition17h*
+.text._ZN4core4iter8adapters11try_process17h*
 .text._ZN4core4iter8adapters3map12map_try_fold28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN4core5slice4sort6shared5pivot11median3_rec17h*
 .text._ZN4core5slice4sort6shared9smallsort11insert_tail17h*
@@ -828,7 +828,6 @@ SECTIONS { .text.common : { *(
 .text._ZN5alloc11collections5btree8navigate39LazyLeafRange$LT$BorrowType$C$K$C$V$GT$9init_back17h*
 .text._ZN5alloc11collections9vec_deque21VecDeque$LT$T$C$A$GT$13push_back_mut17h*
 .text._ZN5alloc11collections9vec_deque21VecDeque$LT$T$C$A$GT$4grow17h*
-.text._ZN5alloc11collections9vec_deque21VecDeque$LT$T$C$A$GT$8truncate17h*
 .text._ZN5alloc2rc11Rc$LT$T$GT$3new17h*
 .text._ZN5alloc2rc15Rc$LT$T$C$A$GT$9drop_slow17h*
 .text._ZN5alloc3str17join_generic_copy17h*
@@ -871,8 +870,8 @@ SECTIONS { .text.common : { *(
 .text._ZN5disks7log_dir12LogDirHandle11forget_gone17h*
 .text._ZN5disks7log_dir12LogDirHandle5space17h*
 .text._ZN5disks7log_dir12LogDirHandle7measure17h*
-.text._ZN5disks9committer9Committer11enqueue_all17h*
 .text._ZN5disks9committer9Committer3run17h*
+.text._ZN5disks9committer9Committer4push17h*
 .text._ZN5disks9committer9Committer5begin17h*
 .text._ZN5disks9committer9Committer6finish17h*
 .text._ZN5disks9committer9Committer6remind17h*
@@ -884,7 +883,6 @@ SECTIONS { .text.common : { *(
 .text._ZN5group5share7configs7Configs8of_image17h*
 .text._ZN5group5share7configs7Configs8of_image28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN5group6groups19shared_id_and_group17h*
-.text._ZN5group6groups6Groups11on_metadata17h*
 .text._ZN5group6groups6Groups2id17h*
 .text._ZN5group6groups6Groups3new17h*
 .text._ZN5group6groups6Groups5group17h*
@@ -1215,6 +1213,7 @@ SECTIONS { .text.common : { *(
 .text._ZN6quorum14MetadataQuorum12fence_silent17h*
 .text._ZN6quorum14MetadataQuorum13kraft_version17h*
 .text._ZN6quorum14MetadataQuorum13run_publisher17h*
+.text._ZN6quorum14MetadataQuorum15committed_image17h*
 .text._ZN6quorum14MetadataQuorum5image17h*
 .text._ZN6quorum14MetadataQuorum6append17h*
 .text._ZN6quorum14MetadataQuorum6failed17h*
@@ -1279,6 +1278,7 @@ SECTIONS { .text.common : { *(
 .text._ZN6server10partitions9partition5State5woken17h*
 .text._ZN6server10partitions9partition5State9followers17h*
 .text._ZN6server10partitions9partition6append58_$LT$impl$u20$server..partitions..partition..Partition$GT$15append_internal17h*
+.text._ZN6server10partitions9partition6append7Written3new17h*
 .text._ZN6server10partitions9partition6gather58_$LT$impl$u20$server..partitions..partition..Partition$GT$11gather_next17h*
 .text._ZN6server10partitions9partition7waiters58_$LT$impl$u20$server..partitions..partition..Partition$GT$14wait_committed17h*
 .text._ZN6server10partitions9partition7waiters58_$LT$impl$u20$server..partitions..partition..Partition$GT$5watch17h*
@@ -1289,6 +1289,7 @@ SECTIONS { .text.common : { *(
 .text._ZN6server10partitions9partition9Partition7observe17h*
 .text._ZN6server12coordinators20Coordinator$LT$M$GT$5close17h*
 .text._ZN6server12coordinators20Coordinator$LT$M$GT$7indexes17h*
+.text._ZN6server12coordinators4host13Host$LT$M$GT$15follow_metadata17h*
 .text._ZN6server12coordinators4host13Host$LT$M$GT$4load17h*
 .text._ZN6server12coordinators4host13Host$LT$M$GT$4pump17h*
 .text._ZN6server12coordinators4host6answer17h*
@@ -1368,6 +1369,7 @@ SECTIONS { .text.common : { *(
 .text._ZN6server6shares6Shares5drive17h*
 .text._ZN6server7request5audit5Audit5flush17h*
 .text._ZN6server7request6answer7ReplyTo6encode17h*
+.text._ZN6server7request6caller6Caller5later17h*
 .text._ZN6server7request6living10has_others17h*
 .text._ZN6server7request6rights49_$LT$impl$u20$server..request..caller..Caller$GT$3may17h*
 .text._ZN6server7request6rights49_$LT$impl$u20$server..request..caller..Caller$GT$5check17h*
@@ -1423,7 +1425,6 @@ SECTIONS { .text.common : { *(
 .text._ZN7console5query5Query6is_set17h*
 .text._ZN7console5reply2ok17h*
 .text._ZN7console5reply7Failure11into_answer17h*
-.text._ZN7console5reply7Failure3new17h*
 .text._ZN7console5reply7integer17h*
 .text._ZN7console5shown4Lens3key17h*
 .text._ZN7console5shown4Lens3row17h*
@@ -1485,13 +1486,14 @@ SECTIONS { .text.common : { *(
 .text._ZN7storage3log3Log13fold_producer17h*
 .text._ZN7storage3log3Log16append_as_leader17h*
 .text._ZN7storage3log3Log5write17h*
-.text._ZN7storage3log3Log9write_out17h*
+.text._ZN7storage3log3Log9must_roll17h*
 .text._ZN7storage3log4open35_$LT$impl$u20$storage..log..Log$GT$6create17h*
 .text._ZN7storage3log4read35_$LT$impl$u20$storage..log..Log$GT$13name_topic_id17h*
 .text._ZN7storage3log4read35_$LT$impl$u20$storage..log..Log$GT$21write_topic_id_beside17h*
 .text._ZN7storage3log4read35_$LT$impl$u20$storage..log..Log$GT$4read17h*
 .text._ZN7storage3log5flush35_$LT$impl$u20$storage..log..Log$GT$6attach17h*
 .text._ZN7storage3log5flush35_$LT$impl$u20$storage..log..Log$GT$6ticket17h*
+.text._ZN7storage3log6copied35_$LT$impl$u20$storage..log..Log$GT$12write_copied17h*
 .text._ZN7storage3log6copied35_$LT$impl$u20$storage..log..Log$GT$18append_as_follower17h*
 .text._ZN7storage3log7aborted35_$LT$impl$u20$storage..log..Log$GT$7aborted17h*
 .text._ZN7storage4disk12first_reader17h*
@@ -1551,7 +1553,6 @@ SECTIONS { .text.common : { *(
 .text._ZN82_$LT$http_server..stream..Stream$u20$as$u20$tokio..io..async_write..AsyncWrite$GT$19poll_write_vectored17h*
 .text._ZN82_$LT$serde_json..value..ser..Serializer$u20$as$u20$serde_core..ser..Serializer$GT$13serialize_map17h*
 .text._ZN82_$LT$serde_json..value..ser..Serializer$u20$as$u20$serde_core..ser..Serializer$GT$13serialize_seq17h*
-.text._ZN82_$LT$serde_json..value..ser..Serializer$u20$as$u20$serde_core..ser..Serializer$GT$15serialize_tuple17h*
 .text._ZN82_$LT$server..api..service..ConnectionMetrics$u20$as$u20$net..service..Observer$GT$17connection_closed17h*
 .text._ZN82_$LT$server..api..service..ConnectionMetrics$u20$as$u20$net..service..Observer$GT$17connection_opened17h*
 .text._ZN82_$LT$server..api..service..ConnectionMetrics$u20$as$u20$net..service..Observer$GT$8bytes_in17h*
@@ -1653,6 +1654,7 @@ SECTIONS { .text.common : { *(
 .text._ZN8protocol5frame22decode_response_header17h*
 .text._ZN8protocol7api_key6ApiKey3row17h*
 .text._ZN8protocol7api_key6ApiKey9from_code17h*
+.text._ZN8protocol8messages16produce_response15ProduceResponse10into_owned17h*
 .text._ZN8registry5users5Users4find28_$u7b$$u7b$closure$u7d$$u7d$17h*
 .text._ZN90_$LT$core..str..iter..Split$LT$P$GT$$u20$as$u20$core..iter..traits..iterator..Iterator$GT$4next17h*
 .text._ZN90_$LT$nu_ansi_term..display..AnsiGenericString$LT$str$GT$$u20$as$u20$core..fmt..Display$GT$3fmt17h*
