@@ -64,6 +64,7 @@ fn measure(options: &Options) -> Result<(), Fault> {
     let chosen: Vec<_> = entries.iter().filter(|entry| options.selects(entry.workload, &entry.case)).collect();
     ensure(!chosen.is_empty(), || "no case has such a name: see --list".to_owned())?;
     usage::raise_open_files()?;
+    let _awake = options.awake.then(usage::keep_cores_awake).transpose()?;
     let started = now();
     let mut report = Report { conditions: Conditions::observe(options)?, rows: Vec::new(), failures: Vec::new() };
     let rig = Rig::new()?;

@@ -15,13 +15,14 @@ const CLUSTER: &str = "cluster";
 /// How it is called.
 pub const USAGE: &str =
     "usage: cargo xtask bench [--against kafka] [--beside PROGRAM] [--rounds N] [--seconds S] [--out DIR] [--cluster]
-                         [WORKLOAD..]
+                         [--awake] [WORKLOAD..]
        cargo xtask bench --list | --gate [--record] | --page DIR
 
   WORKLOAD          workloads, or how names of cases begin (--list shows both); none: all of one node
   --cluster         all cases of three nodes; the same as the workload `cluster`
   --against kafka   Apache Kafka takes its turns too
   --beside PROGRAM  another build of Thalweg takes its turns too
+  --awake           idle cores poll instead of sleeping, for all contestants (needs root)
   --rounds N        rounds beside the warm-up [5]
   --seconds S       length of a round [0.8]
   --out DIR         where results.json, the page and its plots go [target/bench]
@@ -49,6 +50,8 @@ pub struct Options {
     pub kafka: bool,
     /// Another build of Thalweg that takes part.
     pub beside: Option<PathBuf>,
+    /// Idle cores poll instead of sleeping.
+    pub awake: bool,
     /// Rounds beside the warm-up.
     pub rounds: usize,
     /// Of a round.
@@ -89,6 +92,7 @@ pub fn parse(words: Vec<String>) -> Result<Task, Fault> {
     let mut options = Options {
         kafka: false,
         beside: None,
+        awake: false,
         rounds: ROUNDS,
         time: Duration::from_secs_f64(SECONDS),
         out: conformance::rig::workspace().join("target/bench"),
@@ -100,6 +104,7 @@ pub fn parse(words: Vec<String>) -> Result<Task, Fault> {
         let mut value = |what: &str| rest.next().ok_or_else(|| Fault::Failed(format!("{word} wants {what}\n{USAGE}")));
         match word.as_str() {
             "--cluster" => options.words.push(CLUSTER.to_owned()),
+            "--awake" => options.awake = true,
             "--against" => match value("kafka")?.as_str() {
                 "kafka" => options.kafka = true,
                 other => return fail(format!("`{other}` cannot be had as a contestant\n{USAGE}")),
@@ -147,6 +152,7 @@ mod tests {
     fn words_select_workloads_and_cases_by_their_beginnings() {
         let options = run("--against kafka --rounds 3 --seconds 0.5 rpc durable-depth").expect("well-formed");
         assert!(options.kafka && options.rounds == 3 && options.time.as_millis() == 500);
+        assert!(!options.awake && run("--awake rpc").expect("well-formed").awake);
         assert!(options.selects("rpc", "rpc-100") && options.selects("durable", "durable-depth-1"));
         assert!(!options.selects("durable", "durable-16-connections"));
         assert!(!options.selects("groups", "groups"));

@@ -3,9 +3,13 @@
 use conformance::fault::{During, Fault};
 use conformance::process::resident_kib;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
+use std::fs::File;
+use std::io::Write;
 
 /// The limit of open files that a broker's manual asks for.
 const OPEN_FILES: u64 = 200_000;
+/// Takes the microseconds that a core may need to wake (Linux, `Documentation/power/pm_qos_interface.rst`).
+const WAKE_LATENCY: &str = "/dev/cpu_dma_latency";
 
 /// User and system time of a process, its ended threads included, in seconds. From the process's CPU clock, which has
 /// the scheduler's nanoseconds: `/proc/PID/stat` has ticks of 10 ms, too coarse for a round that waits for a disk.
@@ -36,6 +40,15 @@ pub fn stolen_seconds() -> Result<f64, Fault> {
     let ticks = stat.split_whitespace().nth(8).and_then(|ticks| ticks.parse::<f64>().ok());
     let ticks = ticks.ok_or_else(|| Fault::Failed("/proc/stat has no steal time".to_owned()))?;
     Ok(ticks / 100.0 / std::thread::available_parallelism()?.get() as f64)
+}
+
+/// Keeps idle cores polling until the returned file is closed. A virtual core that sleeps has to wait for its host
+/// when it is woken, on a busy host for milliseconds.
+pub fn keep_cores_awake() -> Result<File, Fault> {
+    let doing = format!("--awake needs root and {WAKE_LATENCY}");
+    let mut request = File::options().write(true).open(WAKE_LATENCY).during(&doing)?;
+    request.write_all(&0_i32.to_ne_bytes()).during(&doing)?;
+    Ok(request)
 }
 
 /// The number of descriptors that a process holds of files whose names are gone.
