@@ -15,6 +15,7 @@ use crate::partitions::partition::{Partition, Signal};
 use crate::replicas::Replicas;
 use crate::request::caller::Caller;
 use crate::request::changes;
+use crate::request::departed::Departed;
 use crate::request::living::Living;
 use crate::request::pushed::Pushed;
 use crate::request::rights::Rights;
@@ -138,6 +139,8 @@ pub(crate) struct Broker {
     pub(crate) lanes: Lanes,
     /// The requests that wait until other brokers have shown that they live.
     pub(crate) living: Living,
+    /// The brokers that have just died.
+    pub(crate) departed: Arc<Departed>,
     /// `group.coordinator.rebalance.protocols`: asked with every heartbeat.
     pub(crate) group_protocols: GroupProtocols,
     /// Gives free memory back; see [`crate::Environment`].

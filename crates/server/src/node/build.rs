@@ -16,6 +16,7 @@ use crate::coordinators::{
 use crate::lag::Histories;
 use crate::node::environment::{Environment, Lanes, Network};
 use crate::node::lifecycle::{HEARTBEAT_VERSION, REGISTRATION_VERSION, Registration, stage};
+use crate::node::watches;
 use crate::partitions::{Ahead, Folders, Partitions};
 use crate::replicas::Replicas;
 use crate::request::living::Living;
@@ -141,14 +142,13 @@ fn assemble(
     let replicas = Replicas::new(config, Arc::clone(&lanes.replicas));
     let coordinators = Coordinators::new(config, clock, &partitions, &metrics, rng);
     let limits = Limits::new(config, clock, &replicas, &authentication).map_err(StartError::Configuration)?;
-    let Limits { quotas, rights, throttle, .. } = limits.clone();
-    let subscriber = subscriber(config, environment, &partitions, &replicas, &coordinators, limits);
+    let subscriber = subscriber(config, environment, &partitions, &replicas, &coordinators, limits.clone());
     let quorum = MetadataQuorum::new(loaded, around_metadata(config, &dirs.handles, clock, &lanes), subscriber);
     let is_cluster = !quorum.is_alone();
     let controller = link(&quorum, clock, &partitions, &lanes);
-    let (incarnation, request_memory) = (Uuid::random(rng), RequestMemory::new(config.request_memory_bytes));
+    let (incarnation, memory) = (watches::incarnation(rng), RequestMemory::new(config.request_memory_bytes));
     begin(config, &quorum, &partitions, &controller, incarnation)?;
-    let (addresses, sockets) = bind(config, environment.network, &authentication, &metrics, &quotas, &request_memory)?;
+    let (addresses, sockets) = bind(config, environment.network, &authentication, &metrics, &limits.quotas, &memory)?;
     let registration = registration(config, &dirs, &addresses, incarnation);
     let epoch = if is_cluster { BrokerEpoch::NONE } else { register(&controller, &registration)? };
     let broker = Arc::new(Broker {
@@ -172,15 +172,16 @@ fn assemble(
         secrets: Mutex::new(SeededRng::new(rng.next_u64())),
         cold_reads: ColdReads::default(),
         tiers,
-        request_memory,
+        request_memory: memory,
         metrics,
-        rights,
-        throttle,
+        rights: limits.rights,
+        throttle: limits.throttle,
         pushed: Pushed::new(usize::try_from(config.number("thalweg.metrics.series.max")).unwrap_or(0)),
         epoch: AtomicI64::new(epoch.0),
         ready: AtomicBool::new(false),
         stage: AtomicU8::new(if is_cluster { stage::STARTING } else { stage::SERVING }),
         living: Living::default(),
+        departed: limits.departed,
         histories: Histories::default(),
         lanes,
         replicas,

@@ -4,14 +4,59 @@
 //! A false alarm costs a change of leaders and nothing else: the broker's next heartbeat lets it serve again.
 
 use crate::broker::Broker;
-use base::{BrokerEpoch, NodeId};
+use base::{BrokerEpoch, NodeId, SeededRng, Uuid};
+use metadata::BrokerRegistration;
 use net::{Address, Watch};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+/// The bits of a UUID that hold its version (RFC 9562).
+const VERSION_BITS: u128 = 0xf << 76;
+/// Version 8 is free for any use. The random ids of Apache Kafka have version 4.
+const VERSION_8: u128 = 8 << 76;
+
+/// The id of this run of the node. Its version tells a controller that the broker listens before it registers, whereas
+/// one of Apache Kafka opens its listener only after the controller has let it serve.
+pub(super) fn incarnation(rng: &mut SeededRng) -> Uuid {
+    Uuid(Uuid::random(rng).0 & !VERSION_BITS | VERSION_8)
+}
+
+fn listens_before_it_registers(incarnation: Uuid) -> bool {
+    incarnation.0 & VERSION_BITS == VERSION_8
+}
+
+/// Decides whether a refused connection means that one run of a broker has ended.
+struct Verdict {
+    has_listened: AtomicBool,
+    /// Used up by the first refusal: a firewall may refuse the controller for good, while the broker lives.
+    should_listen: AtomicBool,
+}
+
+impl Verdict {
+    fn new(should_listen: bool) -> Self {
+        Self { has_listened: AtomicBool::new(false), should_listen: AtomicBool::new(should_listen) }
+    }
+
+    /// `has_listened` is what the current watch has seen.
+    fn has_gone(&self, has_listened: bool) -> bool {
+        let had_listened = self.has_listened.fetch_or(has_listened, Ordering::Relaxed);
+        has_listened || had_listened || self.should_listen.swap(false, Ordering::Relaxed)
+    }
+}
+
+/// One run of a broker.
+struct Watched {
+    epoch: BrokerEpoch,
+    /// Kept while the broker is fenced: a heartbeat that was under way when it died may let it serve once more.
+    verdict: Arc<Verdict>,
+    /// Only while it serves.
+    watch: Option<Watch>,
+}
 
 /// The brokers that are watched, from the moment on at which the controller of this node became the active one.
 #[derive(Default)]
-pub(super) struct Watches(Option<BTreeMap<NodeId, (BrokerEpoch, Watch)>>);
+pub(super) struct Watches(Option<BTreeMap<NodeId, Watched>>);
 
 impl Watches {
     /// Watches the brokers that serve now, where the controller is active.
@@ -21,35 +66,64 @@ impl Watches {
             return;
         }
         let image = broker.image();
-        let serving: BTreeMap<NodeId, BrokerEpoch> = image
-            .brokers()
-            .filter(|other| !other.is_fenced() && other.node() != broker.node_id)
-            .map(|other| (other.node(), other.epoch()))
-            .collect();
         let is_first = self.0.is_none();
-        let watched = self.0.get_or_insert_default();
-        watched.retain(|node, (epoch, _)| serving.get(node) == Some(epoch));
-        for (node, epoch) in serving {
-            if watched.contains_key(&node) {
-                continue;
+        let all = self.0.get_or_insert_default();
+        all.retain(|node, watched| image.broker(*node).is_some_and(|other| other.epoch() == watched.epoch));
+        for other in image.brokers().filter(|other| other.node() != broker.node_id) {
+            let watched = all.entry(other.node()).or_insert_with(|| {
+                // A broker that served before this controller took over may have died with the last one.
+                let has_served = is_first && !other.is_fenced();
+                let verdict = Verdict::new(has_served || listens_before_it_registers(other.record.incarnation_id));
+                Watched { epoch: other.epoch(), verdict: Arc::new(verdict), watch: None }
+            });
+            if other.is_fenced() {
+                watched.watch = None;
+            } else if watched.watch.is_none() {
+                watched.watch = watch(broker, other, Arc::clone(&watched.verdict));
             }
-            let endpoint = image.broker(node).and_then(|other| other.endpoint(&broker.inter_broker_listener));
-            let Some((host, port)) = endpoint else { continue };
-            let address = Address { host: host.to_owned(), port };
-            let quorum = Arc::downgrade(&broker.quorum);
-            let gone = move |has_listened: bool| {
-                // A broker of Apache Kafka opens its listener after the controller has let it serve. One that served
-                // before this controller took over may have died with the last one.
-                if !has_listened && !is_first {
-                    return;
-                }
-                let Some(quorum) = quorum.upgrade() else { return };
-                tracing::warn!(broker = %node, "nothing listens where the broker was: it has gone");
-                if let Err(refusal) = quorum.fence_silent(Some(node)) {
-                    tracing::error!(%refusal, "a broker that has gone cannot be fenced");
-                }
-            };
-            watched.insert(node, (epoch, broker.lanes.quorum.watch(&address, Box::new(gone))));
         }
+    }
+}
+
+/// Fences `other` when it has gone. `None` when it has no listener for brokers.
+fn watch(broker: &Broker, other: &BrokerRegistration, verdict: Arc<Verdict>) -> Option<Watch> {
+    let (host, port) = other.endpoint(&broker.inter_broker_listener)?;
+    let (node, quorum) = (other.node(), Arc::downgrade(&broker.quorum));
+    let refused = move |has_listened: bool| {
+        if !verdict.has_gone(has_listened) {
+            return;
+        }
+        let Some(quorum) = quorum.upgrade() else { return };
+        tracing::warn!(broker = %node, "nothing listens where the broker was: it has gone");
+        if let Err(refusal) = quorum.fence_silent(Some(node)) {
+            tracing::error!(%refusal, "a broker that has gone cannot be fenced");
+        }
+    };
+    Some(broker.lanes.quorum.watch(&Address { host: host.to_owned(), port }, Box::new(refused)))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{SeededRng, Uuid, Verdict, incarnation, listens_before_it_registers};
+
+    #[test]
+    fn our_incarnations_are_told_apart_from_random_ones() {
+        let mut rng = SeededRng::new(1);
+        for _ in 0..100 {
+            assert!(listens_before_it_registers(incarnation(&mut rng)));
+            assert!(!listens_before_it_registers(Uuid::random(&mut rng)));
+        }
+    }
+
+    #[test]
+    fn a_broker_that_has_listened_is_gone_for_later_watches_too() {
+        let verdict = Verdict::new(false);
+        assert_eq!([false, true, false, false].map(|seen| verdict.has_gone(seen)), [false, true, true, true]);
+    }
+
+    #[test]
+    fn a_broker_that_the_controller_never_reaches_is_fenced_once_at_most() {
+        let verdict = Verdict::new(true);
+        assert_eq!([false; 3].map(|seen| verdict.has_gone(seen)), [true, false, false]);
     }
 }

@@ -1,14 +1,15 @@
 //! Followers whose fetches would wait for an hour: no acks=all may depend on the end of such a wait.
 
-use super::nodes::Cluster;
+use super::nodes::{Cluster, until};
 use crate::{consume, produce};
-use client::{Admin, Client, Lane, NewTopic, Producer, ProducerOptions};
+use client::{Admin, Client, ClientOptions, Lane, NewTopic, Producer, ProducerOptions};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::Records;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
 
 const PATIENT: [(&str, &str); 2] = [("replica.fetch.wait.max.ms", "3600000"), ("replica.lag.time.max.ms", "36000000")];
+const LONG_SESSION: (&str, &str) = ("broker.session.timeout.ms", "3600000");
 
 async fn begin(name: &str) -> (Cluster, Client, Producer) {
     let cluster = Cluster::start_with(name, 3, 3, &PATIENT);
@@ -55,7 +56,7 @@ async fn a_new_leader_is_followed_while_a_fetch_waits_for_its_other_partitions()
 /// hour, and both kinds of partitions go on.
 #[tokio::test]
 async fn no_partition_waits_for_the_session_of_a_killed_broker() {
-    let configs = [PATIENT[0], PATIENT[1], ("broker.session.timeout.ms", "3600000")];
+    let configs = [PATIENT[0], PATIENT[1], LONG_SESSION];
     let mut cluster = Cluster::start_with("sessions", 3, 1, &configs);
     cluster.wait_ready().await;
     let client = crate::client(&cluster).await;
@@ -68,6 +69,59 @@ async fn no_partition_waits_for_the_session_of_a_killed_broker() {
     for topic in ["followed", "led"] {
         produce(&producer, topic, 3..6).await;
         assert_eq!(consume(&client, topic, 6).await, (0..6).collect::<Vec<_>>());
+    }
+}
+
+/// The controller begins to watch a broker within a second. One that had died by then was taken for a broker of Apache
+/// Kafka that does not listen yet, and its partitions waited for the end of its session.
+#[tokio::test]
+async fn a_broker_that_dies_right_after_its_start_is_not_waited_for_either() {
+    let mut cluster = Cluster::start_with("dies-young", 3, 1, &[LONG_SESSION]);
+    cluster.wait_ready().await;
+    let admin = Admin::new(crate::client(&cluster).await);
+    for _ in 0..2 {
+        cluster.kill(3).await;
+        until("the broker is fenced", async || is_fenced(&admin, 3).await).await;
+        cluster.run(3);
+        cluster.wait_ready().await;
+        until("the broker serves", async || !is_fenced(&admin, 3).await).await;
+    }
+}
+
+async fn is_fenced(admin: &Admin, node: i32) -> bool {
+    let brokers = admin.describe_cluster().await.expect("a node answers").brokers;
+    brokers.iter().any(|(broker, is_fenced)| broker.id == node && *is_fenced)
+}
+
+/// Seen with librdkafka 2.16.0: if one answer moves a partition and drops its old leader from the list of brokers, the
+/// partition may be left without a broker for up to a second.
+#[tokio::test]
+async fn librdkafka_hears_of_the_new_leader_while_the_dead_one_is_still_listed() {
+    let mut cluster = Cluster::start_with("still-listed", 4, 1, &[LONG_SESSION]);
+    cluster.wait_ready().await;
+    let client = crate::client(&cluster).await;
+    make(&client, "t", [3, 1, 2]).await;
+    cluster.stop(4).await;
+    cluster.kill(3).await;
+    let admin = Admin::new(client);
+    until("both brokers are fenced", async || is_fenced(&admin, 3).await && is_fenced(&admin, 4).await).await;
+    let first = cluster.bootstrap().split(',').next().expect("four addresses").to_owned();
+    let told = async |software: &str, topics: Option<&[&str]>| {
+        let mut options = ClientOptions::default();
+        software.clone_into(&mut options.channel.software_name);
+        let client = Client::connect(&first, options).await.expect("the first node answers");
+        let metadata = match topics {
+            Some(topics) => client.refresh_topics(topics).await,
+            None => client.refresh_all().await,
+        };
+        let brokers: Vec<i32> = metadata.expect("metadata").brokers.keys().copied().collect();
+        (brokers, client.leader("t", 0).await.expect("a leader"))
+    };
+    until("the first node knows", async || told("thalweg", Some(&["t"])).await == (vec![1, 2], 1)).await;
+    for software in ["librdkafka", "confluent-kafka-python"] {
+        // The broker that was stopped had handed its partitions over before it left the list.
+        assert_eq!(told(software, Some(&["t"])).await, (vec![1, 2, 3], 1), "{software}");
+        assert_eq!(told(software, None).await, (vec![1, 2], 1), "{software}");
     }
 }
 

@@ -4,11 +4,12 @@
 use super::create_topics::AutoCreated;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
+use crate::request::departed::is_librdkafka;
 use crate::request::living::{has_others, once_settled};
 use ::metadata::{MetadataImage, PartitionRegistration, TopicImage};
 use authorizer::{Operation, Resource};
 use base::{ErrorCode, Uuid};
-use net::Reply;
+use net::{ClientSoftware, Reply};
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -24,15 +25,32 @@ enum Asked {
     Ids(BTreeSet<Uuid>),
 }
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: MetadataRequest<'_>) -> Reply {
-    if !has_others(broker) {
-        return answer(broker, caller, &request);
-    }
-    let request = request.into_owned();
-    once_settled(broker, caller, move |broker, caller| answer(broker, caller, &request))
+/// The brokers that an answer lists.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Listed {
+    Serving,
+    /// Also those that have just died: see [`crate::request::departed`].
+    DepartedToo,
 }
 
-fn answer(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    software: Option<&ClientSoftware>,
+    request: MetadataRequest<'_>,
+) -> Reply {
+    // Producers and consumers name their topics. A look at the whole cluster shows it as it is.
+    let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
+    let listed =
+        if names_topics && software.is_some_and(is_librdkafka) { Listed::DepartedToo } else { Listed::Serving };
+    if !has_others(broker) {
+        return answer(broker, caller, &request, listed);
+    }
+    let request = request.into_owned();
+    once_settled(broker, caller, move |broker, caller| answer(broker, caller, &request, listed))
+}
+
+fn answer(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>, listed: Listed) -> Reply {
     if let Err(reason) = crate::api::check_named(request.topics.as_ref().map_or(0, Vec::len)) {
         return Reply::Close(reason);
     }
@@ -42,7 +60,7 @@ fn answer(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>) 
     let denied = denied(caller, &image, &mut asked);
     let missing = missing_names(&image, &asked);
     if missing.is_empty() || !request.allow_auto_topic_creation || !broker.config.auto_create_topics_enable {
-        let mut answer = response(broker, &image, caller.version(), &asked, &listener, &[]);
+        let mut answer = response(broker, &image, caller.version(), &asked, &listener, listed, &[]);
         add_rights(caller, request.into(), &mut answer, denied);
         return caller.now(&answer);
     }
@@ -50,7 +68,7 @@ fn answer(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>) 
     let wanted = Operations::from(request);
     Reply::Later(Box::pin(async move {
         let created = super::create_topics::create_missing(&broker, &caller, &missing).await;
-        let mut answer = response(&broker, &broker.image(), caller.version(), &asked, &listener, &created);
+        let mut answer = response(&broker, &broker.image(), caller.version(), &asked, &listener, listed, &created);
         add_rights(&caller, wanted, &mut answer, denied);
         caller.later(&answer)
     }))
@@ -163,6 +181,7 @@ fn response(
     version: i16,
     asked: &Asked,
     listener: &str,
+    listed: Listed,
     created: &[AutoCreated],
 ) -> MetadataResponse<'static> {
     let created: BTreeMap<&str, ErrorCode> = created.iter().map(|topic| (&*topic.name, topic.code)).collect();
@@ -187,8 +206,9 @@ fn response(
     };
     MetadataResponse {
         brokers: broker
-            .endpoints(image, listener, false)
+            .endpoints(image, listener, listed == Listed::DepartedToo)
             .into_iter()
+            .filter(|endpoint| !endpoint.fenced || broker.departed.is_listed(endpoint.node))
             .map(|endpoint| MetadataResponseBroker {
                 node_id: endpoint.node.0,
                 host: Cow::Owned(endpoint.host),

@@ -5,6 +5,7 @@ use crate::authentication::Authentication;
 use crate::node::environment::Environment;
 use crate::partitions::Partitions;
 use crate::replicas::Replicas;
+use crate::request::departed::Departed;
 use crate::request::rights::Rights;
 use crate::request::throttle::{self, Throttle};
 use base::Clock;
@@ -19,12 +20,13 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Opening this many partitions at once takes much memory that a node at rest does not need, so it is given back.
 const MANY_PARTITIONS: usize = 256;
 
-/// The limits of clients, as far as the metadata have a say in them.
+/// The limits of clients and what they are told, as far as the metadata have a say in them.
 #[derive(Clone)]
 pub(super) struct Limits {
     pub(super) quotas: Arc<ConnectionQuotas>,
     pub(super) rights: Arc<Rights>,
     pub(super) throttle: Arc<Throttle>,
+    pub(super) departed: Arc<Departed>,
     replicas: Arc<Replicas>,
     authentication: Arc<Authentication>,
 }
@@ -39,7 +41,8 @@ impl Limits {
         let quotas = ConnectionQuotas::new(connection_limits(config, &MetadataImage::default())?);
         let (rights, throttle) = (Arc::new(Rights::new(config, clock)?), Arc::new(Throttle::new(config)));
         let (replicas, authentication) = (Arc::clone(replicas), Arc::clone(authentication));
-        Ok(Limits { quotas, rights, throttle, replicas, authentication })
+        let departed = Arc::new(Departed::new(Arc::clone(clock), config.number("broker.session.timeout.ms")));
+        Ok(Limits { quotas, rights, throttle, departed, replicas, authentication })
     }
 
     /// Follows the metadata, all of it at the start.
@@ -49,6 +52,9 @@ impl Limits {
         }
         if is_first || changes.quotas {
             self.throttle.publish(new);
+        }
+        if is_first || !changes.brokers.is_empty() {
+            self.departed.publish(new);
         }
         let is_broker = |(kind, _): &(i8, String)| *kind == crate::broker::BROKER_CONFIGS;
         let has_other_configs = is_first || changes.configs.iter().any(is_broker);
