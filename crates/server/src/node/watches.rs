@@ -16,8 +16,8 @@ const VERSION_BITS: u128 = 0xf << 76;
 /// Version 8 is free for any use. The random ids of Apache Kafka have version 4.
 const VERSION_8: u128 = 8 << 76;
 
-/// The id of this run of the node. Its version tells a controller that the broker listens before it registers, whereas
-/// one of Apache Kafka opens its listener only after the controller has let it serve.
+/// A new incarnation id. Its UUID version tells the controller that this broker listens before it registers.
+/// A broker of Apache Kafka opens its listener only after the controller has unfenced it.
 pub(super) fn incarnation(rng: &mut SeededRng) -> Uuid {
     Uuid(Uuid::random(rng).0 & !VERSION_BITS | VERSION_8)
 }
@@ -26,7 +26,7 @@ fn listens_before_it_registers(incarnation: Uuid) -> bool {
     incarnation.0 & VERSION_BITS == VERSION_8
 }
 
-/// Decides whether a refused connection means that one run of a broker has ended.
+/// Decides whether a refused connection means that a broker's process has ended.
 struct Verdict {
     has_listened: AtomicBool,
     /// Used up by the first refusal: a firewall may refuse the controller for good, while the broker lives.
@@ -45,7 +45,7 @@ impl Verdict {
     }
 }
 
-/// One run of a broker.
+/// What the controller knows about a broker in one broker epoch.
 struct Watched {
     epoch: BrokerEpoch,
     /// Kept while the broker is fenced: a heartbeat that was under way when it died may let it serve once more.
