@@ -39,7 +39,7 @@ pub(crate) fn handle(
     software: Option<&ClientSoftware>,
     request: MetadataRequest<'_>,
 ) -> Reply {
-    // Producers and consumers name their topics. A request for all topics or none lists only unfenced brokers.
+    // Producers and consumers name their topics. Other answers list only unfenced brokers.
     let names_topics = request.topics.as_ref().is_some_and(|topics| !topics.is_empty());
     let listed =
         if names_topics && software.is_some_and(is_librdkafka) { Listed::DepartedToo } else { Listed::Serving };
