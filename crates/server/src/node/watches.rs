@@ -45,7 +45,7 @@ impl Verdict {
     }
 }
 
-/// What the controller knows about a broker in one broker epoch.
+/// The controller's watch on a broker, for one broker epoch.
 struct Watched {
     epoch: BrokerEpoch,
     /// Kept while the broker is fenced: a heartbeat that was under way when it died may let it serve once more.
