@@ -42,7 +42,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use storage::{Committed, DiskError, SyncTicket};
-use subscriber::{Limits, subscriber};
+use subscriber::{Policies, subscriber};
 use telemetry::Metrics;
 
 /// Makes one round of a log dir's committer durable.
@@ -141,14 +141,14 @@ fn assemble(
     let lanes = lanes(config, environment, &authentication);
     let replicas = Replicas::new(config, Arc::clone(&lanes.replicas));
     let coordinators = Coordinators::new(config, clock, &partitions, &metrics, rng);
-    let limits = Limits::new(config, clock, &replicas, &authentication).map_err(StartError::Configuration)?;
-    let subscriber = subscriber(config, environment, &partitions, &replicas, &coordinators, limits.clone());
+    let policies = Policies::new(config, clock, &replicas, &authentication).map_err(StartError::Configuration)?;
+    let subscriber = subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
     let quorum = MetadataQuorum::new(loaded, around_metadata(config, &dirs.handles, clock, &lanes), subscriber);
     let is_cluster = !quorum.is_alone();
     let controller = link(&quorum, clock, &partitions, &lanes);
     let (incarnation, memory) = (watches::incarnation(rng), RequestMemory::new(config.request_memory_bytes));
     begin(config, &quorum, &partitions, &controller, incarnation)?;
-    let (addresses, sockets) = bind(config, environment.network, &authentication, &metrics, &limits.quotas, &memory)?;
+    let (addresses, sockets) = bind(config, environment.network, &authentication, &metrics, &policies.quotas, &memory)?;
     let registration = registration(config, &dirs, &addresses, incarnation);
     let epoch = if is_cluster { BrokerEpoch::NONE } else { register(&controller, &registration)? };
     let broker = Arc::new(Broker {
@@ -174,14 +174,14 @@ fn assemble(
         tiers,
         request_memory: memory,
         metrics,
-        rights: limits.rights,
-        throttle: limits.throttle,
+        rights: policies.rights,
+        throttle: policies.throttle,
         pushed: Pushed::new(usize::try_from(config.number("thalweg.metrics.series.max")).unwrap_or(0)),
         epoch: AtomicI64::new(epoch.0),
         ready: AtomicBool::new(false),
         stage: AtomicU8::new(if is_cluster { stage::STARTING } else { stage::SERVING }),
         living: Living::default(),
-        departed: limits.departed,
+        departed: policies.departed,
         histories: Histories::default(),
         lanes,
         replicas,

@@ -20,9 +20,9 @@ use std::sync::atomic::{AtomicBool, Ordering};
 /// Opening this many partitions at once takes much memory that a node at rest does not need, so it is given back.
 const MANY_PARTITIONS: usize = 256;
 
-/// The limits of clients and what they are told, as far as the metadata have a say in them.
+/// The rules for clients that follow the metadata: their limits, their rights, and which brokers they are told of.
 #[derive(Clone)]
-pub(super) struct Limits {
+pub(super) struct Policies {
     pub(super) quotas: Arc<ConnectionQuotas>,
     pub(super) rights: Arc<Rights>,
     pub(super) throttle: Arc<Throttle>,
@@ -31,18 +31,18 @@ pub(super) struct Limits {
     authentication: Arc<Authentication>,
 }
 
-impl Limits {
+impl Policies {
     pub(super) fn new(
         config: &NodeConfig,
         clock: &Arc<dyn Clock>,
         replicas: &Arc<Replicas>,
         authentication: &Arc<Authentication>,
-    ) -> Result<Limits, String> {
+    ) -> Result<Policies, String> {
         let quotas = ConnectionQuotas::new(connection_limits(config, &MetadataImage::default())?);
         let (rights, throttle) = (Arc::new(Rights::new(config, clock)?), Arc::new(Throttle::new(config)));
         let (replicas, authentication) = (Arc::clone(replicas), Arc::clone(authentication));
         let departed = Arc::new(Departed::new(Arc::clone(clock), config.number("broker.session.timeout.ms")));
-        Ok(Limits { quotas, rights, throttle, departed, replicas, authentication })
+        Ok(Policies { quotas, rights, throttle, departed, replicas, authentication })
     }
 
     /// Follows the metadata, all of it at the start.
@@ -71,7 +71,7 @@ impl Limits {
     }
 }
 
-/// Hands each new metadata image to its readers, in this order: limits, partitions, coordinators, and then every
+/// Hands each new metadata image to its readers, in this order: policies, partitions, coordinators, and then every
 /// request.
 pub(super) fn subscriber(
     config: &Arc<NodeConfig>,
@@ -79,7 +79,7 @@ pub(super) fn subscriber(
     partitions: &Arc<Partitions>,
     replicas: &Arc<Replicas>,
     coordinators: &Coordinators,
-    limits: Limits,
+    policies: Policies,
 ) -> Subscriber {
     let release_memory = environment.release_memory;
     let (partitions, config) = (Arc::clone(partitions), Arc::clone(config));
@@ -89,7 +89,7 @@ pub(super) fn subscriber(
     let first = AtomicBool::new(true);
     Box::new(move |new: &MetadataImage, changes: &Changes| {
         let is_first = first.load(Ordering::Acquire);
-        limits.publish(&config, new, changes, is_first);
+        policies.publish(&config, new, changes, is_first);
         let everything;
         let changes = if first.swap(false, Ordering::AcqRel) {
             // Topics of a snapshot come with no change of their own.
