@@ -1,5 +1,5 @@
-//! The node's periodic work: retention, checkpoints, heartbeats, snapshots. One task ticks once a second; the work
-//! itself runs on a thread of its own, so that no request waits for a disk.
+//! The node's periodic work: retention, checkpoints, heartbeats, snapshots. It ticks ten times a second, on a
+//! thread of its own, so that no request waits for a disk.
 
 use crate::broker::Broker;
 use crate::node::errands::Errands;
