@@ -5,13 +5,10 @@ use sim::{CLUSTER_CONTROLS, CONTROLS, Control, Options, STREAMS_CONTROLS, TIER_C
 use std::process::ExitCode;
 use std::time::Instant;
 
-/// Steps of a run when nobody says otherwise.
-const STEPS: u64 = 2_500;
-
 struct Args {
     first: u64,
     seeds: u64,
-    steps: u64,
+    steps: Option<u64>,
     controls: bool,
     whole: bool,
     all: bool,
@@ -28,12 +25,19 @@ struct Args {
     logs: Option<String>,
 }
 
+impl Args {
+    /// By default as many as in the tests, so that a seed that has failed there fails here too.
+    fn steps(&self) -> u64 {
+        self.steps.unwrap_or(if self.nodes > 1 { Options::CLUSTER_STEPS } else { Options::STEPS })
+    }
+}
+
 fn parse() -> Result<Args, String> {
     let (controls, whole, all, disk_errors) = (false, false, false, false);
     let mut args = Args {
         first: 0,
         seeds: 100,
-        steps: STEPS,
+        steps: None,
         controls,
         whole,
         all,
@@ -54,7 +58,7 @@ fn parse() -> Result<Args, String> {
             "--seed" => (args.first, args.seeds) = (number()?, 1),
             "--first" => args.first = number()?,
             "--seeds" => args.seeds = number()?,
-            "--steps" => args.steps = number()?,
+            "--steps" => args.steps = Some(number()?),
             "--logs" => args.logs = Some(words.next().ok_or("--logs needs a partition")?),
             "--control" => args.control = Some(words.next().ok_or("--control needs a name")?),
             "--nodes" => args.nodes = number()?,
@@ -94,10 +98,10 @@ fn seeds(args: &Args) -> Result<(), String> {
     let mut seen = sim::Seen::default();
     for seed in args.first..args.first + args.seeds {
         let mut options = match args.nodes {
-            nodes if args.tiers => Options::tiered(seed, args.steps, nodes as usize),
-            nodes if args.streams => Options::streams(seed, args.steps, nodes as usize),
-            1 => Options::new(seed, args.steps),
-            nodes => Options::cluster(seed, args.steps, nodes as usize),
+            nodes if args.tiers => Options::tiered(seed, args.steps(), nodes as usize),
+            nodes if args.streams => Options::streams(seed, args.steps(), nodes as usize),
+            1 => Options::new(seed, args.steps()),
+            nodes => Options::cluster(seed, args.steps(), nodes as usize),
         };
         options.faults.disk_errors |= args.disk_errors;
         options.logs.clone_from(&args.logs);
@@ -145,7 +149,7 @@ fn controls(args: &Args) -> Result<(), String> {
         .copied()
         .filter(|control| args.control.as_ref().is_none_or(|name| format!("{control:?}") == *name))
     {
-        match caught_by(control, args.first..args.first + args.seeds, args.steps) {
+        match caught_by(control, args.first..args.first + args.seeds, args.steps()) {
             Some((seed, outcome)) => {
                 println!("{control:?}: seed {seed}, step {}: {}", outcome.steps, outcome.breach.unwrap_or_default());
             }

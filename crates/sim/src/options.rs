@@ -64,6 +64,12 @@ pub struct Options {
 }
 
 impl Options {
+    /// The usual steps of a run with one node.
+    pub const STEPS: u64 = 2_500;
+    /// The usual steps of a run with several nodes. Their own messages take most of the steps, so a shorter run ends
+    /// before the clients have read a committed transaction.
+    pub const CLUSTER_STEPS: u64 = 20_000;
+
     /// The run of a seed.
     #[must_use]
     pub fn new(seed: u64, steps: u64) -> Options {

@@ -6,12 +6,12 @@ use sim::{
     run,
 };
 
-const STEPS: u64 = 2_500;
+const STEPS: u64 = Options::STEPS;
 /// Situations that come about in one of tens of runs with several nodes.
 const RARE: [Branch; 2] = [Branch::BegunAnew, Branch::LeaderRemoved];
 /// Runs with several nodes, which have more steps to take.
 const CLUSTER_SEEDS: u64 = 24;
-const CLUSTER_STEPS: u64 = 20_000;
+const CLUSTER_STEPS: u64 = Options::CLUSTER_STEPS;
 /// Seeds within which a node without one of its safety measures must be found out. Most take one; one takes ten.
 const CONTROL_SEEDS: u64 = 60;
 
@@ -76,6 +76,7 @@ fn everything_that_must_hold_holds_among_three_nodes() {
     assert!(seen.controllers > 100 && seen.leaders > 500 && seen.cuts > 50, "{seen:?}");
     assert!(seen.power_cuts > 150 && seen.kills > 30 && seen.clean_stops > 20, "{seen:?}");
     assert!(seen.transactions > 5 && seen.commits > 60 && seen.cleanings > 15, "{seen:?}");
+    assert!(seen.read_committed > 0, "{seen:?}");
     assert!(seen.moves > 20 && seen.metadata_changes > 25 && seen.deletions > 5, "{seen:?}");
     let never = BRANCHES.into_iter().filter(|branch| !RARE.contains(branch) && seen.reached.count(*branch) == 0);
     assert_eq!(never.collect::<Vec<_>>(), [], "a situation in which others have lost records does not come about");
@@ -121,7 +122,7 @@ fn a_node_without_any_one_of_its_safety_measures_is_found_out() {
 }
 
 /// Found out by nearly every third seed. The other controls of a cluster take hundreds of seeds each, and any change of
-/// the product moves those: `cargo xtask sim --nodes 3 --controls --seeds 3000` runs them.
+/// the product moves those: `cargo xtask sim --nodes 3 --controls --seeds 3000 --steps 2500` runs them.
 #[test]
 fn a_cluster_whose_followers_compare_no_epochs_is_found_out() {
     assert!(CLUSTER_CONTROLS.contains(&Control::EpochNotCompared));
