@@ -72,8 +72,8 @@ async fn no_partition_waits_for_the_session_of_a_killed_broker() {
     }
 }
 
-/// The controller begins to watch a broker at its next tick. One that had died by then was taken for a broker of Apache
-/// Kafka that does not listen yet, and its partitions waited for the end of its session.
+/// The controller begins to watch a broker at its next tick. One that had died by then was taken for a broker of
+/// Apache Kafka that does not listen yet, and its partitions waited for the end of its session.
 #[tokio::test]
 async fn a_broker_that_dies_right_after_its_start_is_not_waited_for_either() {
     let mut cluster = Cluster::start_with("dies-young", 3, 1, &[LONG_SESSION]);
