@@ -210,8 +210,9 @@ impl<S: Service> Connection<S> {
                 Err(end) => return Poll::Ready(end),
             }
             progress |= self.settle(cx);
-            // A turn sends one slice of a file at most. A connection with nothing more to send needs no further turn.
-            if give_way && !self.output.is_empty() {
+            // A turn sends one slice of a file at most. The bytes after a reply's last slice leave in the same turn,
+            // since the peer cannot use the reply without them.
+            if give_way && !self.output.is_empty() && !self.output.is_after_files() {
                 break;
             }
             match self.output.send(&mut self.transport, &*self.wiring.service, cx) {
@@ -219,7 +220,7 @@ impl<S: Service> Connection<S> {
                 Ok(Sent::Some { bytes, slice }) => {
                     self.wiring.options.observer.bytes_out(bytes);
                     self.last_active = Instant::now();
-                    (progress, give_way) = (true, slice);
+                    (progress, give_way) = (true, give_way || slice);
                 }
                 Err(reason) => return Poll::Ready(reason.map_or(End::Quiet, End::Because)),
             }

@@ -193,6 +193,11 @@ impl Output {
         !self.is_empty() && self.at_file()
     }
 
+    /// Whether the front reply has ranges of files, and all of them are sent.
+    pub(crate) fn is_after_files(&self) -> bool {
+        self.pieces_sent > 0 && self.pieces_sent == self.queue[0].files.len()
+    }
+
     /// Whether the next byte of the front reply is in a file.
     fn at_file(&self) -> bool {
         let front = &self.queue[0];

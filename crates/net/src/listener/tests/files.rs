@@ -196,3 +196,46 @@ async fn a_send_that_was_handed_over_holds_up_later_replies_and_no_other_connect
     })
     .await;
 }
+
+/// The sizes of all sends, in their order.
+#[derive(Default)]
+struct Sends(std::sync::Mutex<Vec<usize>>);
+
+impl Observer for Sends {
+    fn bytes_out(&self, bytes: usize) {
+        self.0.lock().expect("no test panics with it").push(bytes);
+    }
+}
+
+/// The sizes of the sends that answer two connections at once, with `gaps` around ranges of 10,000 bytes.
+async fn sends_to_two_readers(gaps: &[usize]) -> Vec<usize> {
+    let (content, gate, sends) = (content(10_000), Rc::new(Gate::default()), Arc::new(Sends::default()));
+    let service = Rc::new(Script { warming_gate: Some(Rc::clone(&gate)), ..Script::default() });
+    let expected = answer(&service, gaps, &vec![(os_file(&content), 0, content.len()); gaps.len() - 1], &content);
+    let options = ListenerOptions { observer: Arc::clone(&sends) as Arc<dyn Observer>, ..options() };
+    serving(options, Rc::clone(&service), async |running: Running| {
+        let mut readers = [running.connect().await, running.connect().await];
+        for reader in &mut readers {
+            reader.write_all(&framed(b"f")).await.expect("writes");
+        }
+        while service.warmings.get() < 2 {
+            tokio::task::yield_now().await;
+        }
+        gate.open();
+        for reader in &mut readers {
+            assert!(read_frame(reader).await.expect("a reply") == expected);
+        }
+    })
+    .await;
+    sends.0.lock().expect("no test panics with it").clone()
+}
+
+#[tokio::test]
+async fn the_last_bytes_of_a_reply_leave_before_the_next_reader_gets_its_slice() {
+    assert_eq!(sends_to_two_readers(&[4, 3]).await, [8, 8, 10_000, 3, 10_000, 3]);
+}
+
+#[tokio::test]
+async fn readers_of_several_slices_take_turns() {
+    assert_eq!(sends_to_two_readers(&[4, 5, 3]).await, [8, 8, 10_000, 10_000, 5, 10_000, 3, 5, 10_000, 3]);
+}
