@@ -237,10 +237,13 @@ impl Log {
         tally.recovery.rebuilt_segments += 1;
         let (disk, interval) = (Arc::clone(&self.disk), self.config.index_interval_bytes);
         let disk = disk.as_ref();
-        let (base, size, log_path) = (segment.base, segment.size, self.folder.file(segment.base, "log"));
+        let (base, log_path) = (segment.base, self.folder.file(segment.base, "log"));
         let file = segment.file(disk, &self.folder)?;
         // After a sync that failed, what memory holds is not what a power cut would leave (R25).
         file.drop_cache().map_err(DiskError::on("drop from memory", &log_path))?;
+        // The file is longer now if that sync was to make a cut durable.
+        segment.size = segment.size.max(file.len().map_err(DiskError::on("measure", &log_path))?);
+        let size = segment.size;
         let as_found = if self.config.left_out.index_rebuild { Some(self.indexes_as_found(base)?) } else { None };
         if position == 0 {
             for suffix in ["index", "timeindex"] {

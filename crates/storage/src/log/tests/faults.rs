@@ -336,6 +336,29 @@ fn r25_after_a_failed_sync_recovery_goes_by_the_device_and_not_by_memory() {
 }
 
 #[test]
+fn r25_a_cut_whose_sync_failed_leaves_no_old_bytes_after_later_records() {
+    let mut undone = 0;
+    for seed in 0..20 {
+        let disk = FaultyMemDisk::new(seed);
+        let mut log = new_log(&disk);
+        append(&mut log, 2, 20);
+        append(&mut log, 3, 200);
+        sync(&disk, &mut log);
+        disk.inject(crate::DiskFault::Sync, 0);
+        log.truncate_to(Offset(2)).unwrap_err();
+        drop(log);
+        let (mut log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
+        undone += u32::from(log.log_end() == Offset(5));
+        append(&mut log, 1, 20);
+        log.close().unwrap();
+        let (mut after, _) = reopen(&disk, true, log.log_end()).unwrap();
+        assert_eq!(after.log_end(), log.log_end());
+        expect_prefix(&mut after);
+    }
+    assert!(undone > 0, "every cut reached the device");
+}
+
+#[test]
 fn found_by_fuzzing_a_batch_longer_than_its_segment_is_damage() {
     let disk = FaultyMemDisk::new(1);
     let mut log = new_log(&disk);
