@@ -3,6 +3,7 @@
 
 mod branches;
 mod groups;
+mod jumps;
 mod ledger;
 mod log;
 mod replicas;
@@ -13,6 +14,7 @@ pub use branches::{BRANCHES, Branch, Reached};
 
 pub(crate) use branches::Branches;
 pub(crate) use groups::{Groups, Handle};
+pub(crate) use jumps::Jumps;
 pub(crate) use ledger::{Entry, Ledger};
 pub(crate) use log::{Floor, LogModel};
 pub(crate) use replicas::Replicas;
@@ -47,6 +49,7 @@ pub(crate) struct Model {
     /// Times that disks are short of room. Then producers' batches may be refused, and later ones taken once there is
     /// room again.
     pub(crate) shortages: Shortages,
+    pub(crate) jumps: Jumps,
     /// Counts of events in the run, so that a simulator that is too kind is noticed.
     pub(crate) seen: Seen,
 }

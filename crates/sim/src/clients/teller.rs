@@ -4,7 +4,7 @@
 //! Its connection breaks like any other, and what it had sent may arrive later: in the next transaction (R33, R34).
 
 use super::{Client, Cx, Wire, decode};
-use base::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng, Timestamp, Uuid};
+use base::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng, Uuid};
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -30,8 +30,9 @@ struct Current {
     batch: Option<(i32, Vec<u8>)>,
     /// How it ends, once that is asked for.
     commits: Option<bool>,
-    /// The wall clock when it began.
-    began: Timestamp,
+    began: Monotonic,
+    /// How often the wall clock had jumped when it began.
+    jumps_before: usize,
 }
 
 enum Sent {
@@ -235,7 +236,9 @@ impl Teller {
     /// A transaction fails only when its time is over, or another producer has taken the id.
     fn explain(&self, cx: &mut Cx<'_>, code: i16) {
         let Some(current) = &self.current else { return };
-        let is_late = cx.wall.millis_since(current.began).abs() >= i64::from(TIMEOUT_MS);
+        // The coordinator goes by the wall clock, which may have jumped ahead and back again.
+        let latest = cx.now.plus_millis(cx.model.jumps.most_gained_ms(current.jumps_before));
+        let is_late = latest >= current.began.plus_millis(i64::from(TIMEOUT_MS));
         if !is_late && !self.has_lost_init && !cx.is_troubled {
             let code = ErrorCode::from_code(code);
             cx.model.breach(format!("{}: transaction {} was refused with {code:?}", self.id, current.number));
@@ -266,7 +269,8 @@ impl Client for Teller {
             _ if self.producer.is_none() => self.init(cx),
             _ => {
                 let (number, left) = (cx.model.ledger.begin(), 1 + self.rng.below(4));
-                self.go_on(cx, Current { number, left, batch: None, commits: None, began: cx.wall });
+                let (began, jumps_before) = (cx.now, cx.model.jumps.count());
+                self.go_on(cx, Current { number, left, batch: None, commits: None, began, jumps_before });
             }
         }
     }

@@ -46,7 +46,9 @@ impl World {
             14 => {
                 self.model.seen.clock_jumps += 1;
                 let skew = self.scheduler.below(2_400_000).cast_signed() - 1_200_000;
-                self.clock.skew(if self.scheduler.below(2) == 0 { 0 } else { skew });
+                let skew = if self.scheduler.below(2) == 0 { 0 } else { skew };
+                self.clock.skew(skew);
+                self.model.jumps.note(skew);
             }
             15..=18 if faults.disk_errors => self.disk_error(at),
             19 if faults.bit_flips => self.flip_bit(at),
