@@ -9,6 +9,7 @@ mod log;
 mod replicas;
 mod shares;
 mod topics;
+mod transcript;
 
 pub use branches::{BRANCHES, Branch, Reached};
 
@@ -88,6 +89,8 @@ impl Shortages {
 pub struct Seen {
     /// Batches confirmed with acks=all.
     pub confirmed: u64,
+    /// With several nodes: confirmed records whose history the checker of the crash rig has judged.
+    pub judged: u64,
     /// Batches that were sent again.
     pub retried: u64,
     /// Retries that were answered with the offset that the batch had already.
@@ -168,7 +171,7 @@ impl Seen {
         self.power_cuts + self.cuts_in_recovery + self.kills + self.clean_stops
     }
 
-    fn fields(&mut self) -> [&mut u64; 32] {
+    fn fields(&mut self) -> [&mut u64; 33] {
         /// Names each field once, and does not compile when one is left out.
         macro_rules! all {
             ($($field:ident)+) => {{
@@ -180,7 +183,7 @@ impl Seen {
             confirmed retried duplicates read commits assignments metadata_changes deletions power_cuts
             cuts_in_recovery kills clean_stops disk_faults offline transactions read_committed shared accepted
             cleanings cuts controllers voters_removed wipes stranded clock_jumps leaders moves dir_moves copies
-            store_faults counted instance_ends
+            store_faults counted instance_ends judged
         }
     }
 }

@@ -21,6 +21,8 @@ const FETCH_BYTES_MAX: i32 = 1 << 20;
 pub enum Blow {
     /// SIGKILL.
     Kill,
+    /// SIGTERM.
+    Stop,
     /// SIGSTOP: its machine answers, and the process does not.
     Pause,
     /// Its links are cut.
@@ -91,6 +93,11 @@ impl<'a> Cluster<'a> {
         self.members.iter().map(|member| member.plan.address()).collect::<Vec<_>>().join(",")
     }
 
+    /// Where a node is reached. Ids count from 1.
+    pub fn address(&self, id: i32) -> String {
+        self.members[id.unsigned_abs() as usize - 1].plan.address()
+    }
+
     /// Strikes a node. Ids count from 1.
     pub fn strike(&mut self, id: i32, blow: Blow) -> Result<(), Fault> {
         if let Blow::Outage(cut) = blow {
@@ -103,6 +110,7 @@ impl<'a> Cluster<'a> {
         let Some(running) = &member.running else { return fail(format!("node {id} does not run")) };
         match (blow, &self.network) {
             (Blow::Kill, _) => return member.running.take().map_or(Ok(()), Running::kill),
+            (Blow::Stop, _) => return member.running.take().map_or(Ok(()), terminate),
             (Blow::PowerCut(cut) | Blow::Outage(cut), _) => return cut_power(std::slice::from_mut(member), cut),
             (Blow::Pause, _) => running.pause()?,
             (Blow::Cut(cut), Some(network)) => network.cut(at, cut)?,
@@ -180,12 +188,13 @@ impl<'a> Cluster<'a> {
     pub fn stop(mut self) -> Result<(), Fault> {
         let running: Vec<Running> = self.members.iter_mut().filter_map(|member| member.running.take()).collect();
         running.iter().try_for_each(Running::ask_to_end)?;
-        for node in running {
-            let status = node.terminate(CLIENT_DEADLINE)?;
-            ensure(status.success(), || format!("SIGTERM ended a node with {status}"))?;
-        }
-        Ok(())
+        running.into_iter().try_for_each(terminate)
     }
+}
+
+fn terminate(node: Running) -> Result<(), Fault> {
+    let status = node.terminate(CLIENT_DEADLINE)?;
+    ensure(status.success(), || format!("SIGTERM ended a node with {status}"))
 }
 
 /// Cuts the power of these nodes. They are stopped first: a node without power tells nobody that its disk has failed.

@@ -52,7 +52,8 @@ fn producer_id(batch: &[u8]) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::{CONTROL, Seen, TRANSACTIONAL, committed};
-    use crate::wire::batch::{Producer, Value, build, seal, value_bytes};
+    use crate::wire::batch::{Producer, build, seal, value_bytes};
+    use history::Value;
 
     /// Two records, or a marker, of a producer at an offset.
     fn batch(producer: i64, offset: u8, attributes: u8) -> Vec<u8> {

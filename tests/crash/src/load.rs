@@ -6,18 +6,19 @@
 
 mod committer;
 mod gate;
+mod leader;
 mod log;
 mod plain;
 mod reader;
 mod retrying;
 mod topics;
 
-use crate::history::{Event, Span, Tick};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::fault::{During, Fault, ensure, fail};
 use conformance::process::CLIENT_DEADLINE;
 use gate::Gate;
+use history::{Event, Span, Tick};
 pub use log::{At, read_log};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
@@ -38,6 +39,8 @@ pub const STORAGE_ERROR: i16 = 56;
 pub struct Cast {
     /// Partitions of the topic.
     pub partitions: i32,
+    /// Its replicas. With several the topic has one partition, and clients look for its leader.
+    pub replicas: i16,
     /// Idempotent producers with acks=all that repeat what was not answered.
     pub idempotent: u32,
     /// Producers with acks=1, then as many with acks=0.
@@ -60,6 +63,7 @@ impl Default for Cast {
     fn default() -> Cast {
         Cast {
             partitions: 4,
+            replicas: 1,
             idempotent: 3,
             plain: 1,
             readers: 2,
@@ -111,6 +115,10 @@ impl World {
 
     fn record(&self, events: &mut Vec<Event>) {
         self.events.lock().unwrap_or_else(PoisonError::into_inner).append(events);
+    }
+
+    fn is_cluster(&self) -> bool {
+        self.cast.replicas > 1
     }
 
     fn is_draining(&self) -> bool {
@@ -181,12 +189,12 @@ impl Load {
 
     /// Makes the topic; the node must be new.
     pub fn create_topic(&self, address: &str, configs: &[(&str, &str)]) -> Result<(), Fault> {
-        let request = messages::create_topic(TOPIC, self.world.cast.partitions, configs);
+        let request = messages::create_topic(TOPIC, self.world.cast.partitions, self.world.cast.replicas, configs);
         let done = messages::topics_done(&Connection::open(address)?.call(&request)?, true)?;
         ensure(done.iter().all(|(_, error)| *error == 0), || format!("CreateTopics: {done:?}"))
     }
 
-    /// Lets the clients at the node.
+    /// Lets the clients at the node. For a cluster `address` names all nodes by their ids, with commas between.
     pub fn open(&self, address: &str) {
         self.world.gate.open(address);
     }
@@ -265,7 +273,8 @@ fn live(number: usize, mut client: Box<dyn Client>, world: &World) {
     while let Some((generation, address)) = world.gate.enter(number, last) {
         let mut events = Vec::new();
         let mut reached = false;
-        if let Ok(mut connection) = Connection::open(&address) {
+        let connected = if world.is_cluster() { leader::connect(world, &address) } else { Connection::open(&address) };
+        if let Ok(mut connection) = connected {
             reached = true;
             let ended = client.work(&mut connection, world, &mut events);
             client.settle(world, &mut events);

@@ -4,10 +4,8 @@
 //! scenarios whose names contain one of the words (none: all) and prints results in the form of cargo's test runner.
 //! See `tests/crash/README.md`.
 
-mod checker;
 mod cluster;
 mod committed;
-mod history;
 mod load;
 mod native;
 mod node;

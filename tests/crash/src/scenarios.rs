@@ -4,6 +4,7 @@ mod disks;
 mod full;
 mod once;
 mod queries;
+mod replicated;
 mod storms;
 mod tampering;
 
@@ -24,6 +25,11 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("a_nearly_full_disk_refuses_producers_and_nothing_else", full::nearly),
     ("a_full_disk_loses_nothing_acked", full::really),
     ("negative_control_a_disk_that_lies_about_syncs_is_noticed", storms::without_syncs),
+    ("a_cluster_under_load_survives_kills", replicated::kills),
+    ("a_cluster_under_load_survives_rolling_restarts", replicated::restarts),
+    ("a_cluster_under_load_survives_cut_links_and_pauses", replicated::cuts),
+    ("a_cluster_under_load_survives_power_cuts", replicated::power_cuts),
+    ("negative_control_replicas_in_memory_do_not_survive_an_outage", replicated::in_memory),
     ("what_is_read_is_written_once_whatever_is_killed", once::whatever_is_killed),
     ("what_is_read_is_written_once_whoever_is_cut_off", once::whoever_is_cut_off),
     ("what_is_read_is_written_once_when_the_power_is_cut", once::whoever_loses_power),

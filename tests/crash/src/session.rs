@@ -1,12 +1,12 @@
 //! One client that is told each step: for scenarios that are a story and not a storm. It writes the same history.
 
-use crate::history::{Acks, Event, Outcome, Span, Tick};
 use crate::load::{At, Cast, Load, TOPIC, read_log};
 use crate::node::Node;
-use crate::wire::batch::{Producer, Value, build};
+use crate::wire::batch::{Producer, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::fault::{Fault, ensure, fail};
+use history::{Acks, Event, Outcome, Span, Tick, Value};
 
 /// Bytes of a value beyond its name, at most.
 const EXTRA_MAX: u64 = 60;

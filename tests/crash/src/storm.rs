@@ -3,14 +3,13 @@
 //! A storm has lives of several blows on the same data; each life ends with every batch acked, a clean stop, a look at
 //! every byte and one more start. This file only does things to the node; the checker judges.
 
-use crate::checker::{Verdict, check};
-use crate::history::{Event, Span};
 use crate::load::{At, Cast, Load, read_log};
 use crate::node::{Node, Plan};
 use crate::rng::Rng;
 use crate::volume::{Cut, Volume};
 use conformance::fault::{During, Fault, fail};
 use conformance::process::{CLIENT_DEADLINE, now};
+use history::{Event, Span, Verdict, check};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

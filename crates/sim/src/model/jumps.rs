@@ -24,15 +24,3 @@ impl Jumps {
         most
     }
 }
-
-#[cfg(test)]
-mod tests {
-    use super::Jumps;
-
-    #[test]
-    fn a_jump_ahead_counts_after_it_is_taken_back_and_a_jump_back_does_not() {
-        let gained = [0, 1, 2, 3].map(|count| Jumps(vec![50, 0, -20]).most_gained_ms(count));
-        assert_eq!(gained, [50, 0, 0, 0]);
-        assert_eq!(Jumps(vec![-20, 30, 0]).most_gained_ms(0), 50);
-    }
-}

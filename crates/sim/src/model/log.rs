@@ -1,5 +1,7 @@
 //! One partition's log as the model knows it.
 
+use super::transcript::{Source, Transcript};
+use history::Tick;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A record that was sent.
@@ -16,6 +18,7 @@ struct Written {
 pub(crate) struct Floor {
     high_watermark: i64,
     log_start: i64,
+    sent_at: Tick,
 }
 
 /// A partition's log as its clients know it.
@@ -47,20 +50,32 @@ pub(crate) struct LogModel {
     pub(crate) is_damaged: bool,
     /// Several nodes have it, and its leader changes.
     is_replicated: bool,
+    /// Only with several nodes, whose producers all ask for acks=all.
+    transcript: Option<Transcript>,
 }
 
 impl LogModel {
     pub(crate) fn new(is_damaged: bool, is_replicated: bool) -> LogModel {
-        LogModel { is_damaged, is_replicated, ..LogModel::default() }
+        LogModel {
+            is_damaged,
+            is_replicated,
+            transcript: is_replicated.then(Transcript::default),
+            ..LogModel::default()
+        }
     }
 
     /// A producer is about to send a record.
     pub(crate) fn write(&mut self, value: u64, producer: (usize, i64), order: u64, idempotent: bool) {
         self.written.insert(value, Written { order: (producer, order), idempotent });
+        if let Some(transcript) = &mut self.transcript {
+            let source = if idempotent { Source::Producer(producer.0, producer.1) } else { Source::Record(value) };
+            transcript.write(value, source);
+        }
     }
 
     pub(crate) fn floor(&self) -> Floor {
-        Floor { high_watermark: self.high_watermark, log_start: self.log_start }
+        let sent_at = self.transcript.as_ref().map_or(0, Transcript::now);
+        Floor { high_watermark: self.high_watermark, log_start: self.log_start, sent_at }
     }
 
     /// The end of what consumers have seen.
@@ -99,6 +114,9 @@ impl LogModel {
         for (offset, value) in (base_offset..).zip(values) {
             self.learn(offset, *value)?;
             self.confirmed.insert(offset, *value);
+            if let Some(transcript) = &mut self.transcript {
+                transcript.confirm(offset, *value);
+            }
         }
         self.high_watermark = self.high_watermark.max(base_offset + values.len() as i64);
         Ok(())
@@ -127,6 +145,9 @@ impl LogModel {
         records: &[(i64, u64)],
     ) -> Result<(), String> {
         let (high_watermark, log_start) = bounds;
+        if let Some(transcript) = &mut self.transcript {
+            transcript.read(floor.sent_at, high_watermark, records);
+        }
         // A new leader learns only by and by what was committed, and shows less until then.
         self.bounds(floor, Some(high_watermark).filter(|_| !self.is_replicated), Some(log_start))?;
         for (expected, (offset, value)) in (position..).zip(records) {
@@ -208,6 +229,11 @@ impl LogModel {
         let committed = self.inner_high_watermark;
         self.soft.retain(|offset, _| *offset < committed);
         self.assumed.clear();
+    }
+
+    /// The whole log was read: the checker judges its history. Returns how many confirmed records that has.
+    pub(crate) fn judge(&mut self, log_start: i64, records: &[(i64, u64)]) -> Result<u64, String> {
+        self.transcript.take().map_or(Ok(0), |transcript| transcript.judge(log_start, records))
     }
 
     /// The whole log was read: everything that must be there is, once and in order.

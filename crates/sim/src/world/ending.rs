@@ -295,7 +295,10 @@ impl World {
             self.model.breach(format!("{key:?}: the log ends at {end}, and only what is before {at} is ever visible"));
         }
         let found = self.model.log(key).read_whole(log_start, &all);
-        self.model.check(found.map_err(|what| format!("{key:?}: {what}")));
+        match found.and_then(|()| self.model.log(key).judge(log_start, &all)) {
+            Ok(records) => self.model.seen.judged += records,
+            Err(what) => self.model.breach(format!("{key:?}: {what}")),
+        }
     }
 
     async fn inspect_group(&mut self, group: &str, partitions: i32) {

@@ -1,10 +1,10 @@
 //! A group without members whose committed offsets only grow, looked at after every commit.
 
 use super::{Cast, Client, TOPIC, World};
-use crate::history::{Event, Span, Tick};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::fault::Fault;
+use history::{Event, Span, Tick};
 
 /// Partitions that a group commits.
 const PARTITIONS_MAX: i32 = 16;

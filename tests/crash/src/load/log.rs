@@ -1,12 +1,12 @@
 //! Reads everything that a node at rest has: every log from its first offset to its end, and the topics.
 
 use super::{Load, STORAGE_ERROR, TOPIC, TRANSIENT, World, topics};
-use crate::history::{Event, Outcome, Span};
-use crate::wire::batch::{self, Run};
+use crate::wire::batch;
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::fault::{During, Fault, ensure, fail};
 use conformance::process::now;
+use history::{Event, Outcome, Run, Span};
 use std::time::Duration;
 
 const PARTITION_BYTES_MAX: i32 = 4 << 20;

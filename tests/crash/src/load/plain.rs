@@ -1,12 +1,12 @@
 //! A producer with acks=1 or acks=0 and no idempotence: what is not answered is given up, never repeated.
 
 use super::{Cast, Client, TOPIC, TRANSIENT, World};
-use crate::history::{Acks, Event, Outcome, Span, Tick};
 use crate::rng::Rng;
-use crate::wire::batch::{PLAIN, Value, build};
+use crate::wire::batch::{PLAIN, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::fault::Fault;
+use history::{Acks, Event, Outcome, Span, Tick, Value};
 use std::collections::VecDeque;
 
 /// Requests in flight; with acks=0, requests between two that are answered.

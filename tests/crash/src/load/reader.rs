@@ -1,15 +1,17 @@
 //! A consumer that reads every partition as it grows, over and over, and keeps its place through crashes.
 
 use super::{Cast, Client, STORAGE_ERROR, TOPIC, TRANSIENT, World};
-use crate::history::{Event, Span};
 use crate::wire::batch;
 use crate::wire::connection::Connection;
 use crate::wire::messages;
-use conformance::fault::Fault;
+use conformance::fault::{Fault, ensure};
+use history::{Event, Span};
 
 /// How long the broker may hold a fetch back; the gate is looked at between fetches.
 const WAIT_MS: i32 = 100;
 const PARTITION_BYTES_MAX: i32 = 1 << 18;
+/// OFFSET_OUT_OF_RANGE.
+const OUT_OF_RANGE: i16 = 1;
 /// Partitions in one fetch.
 const PARTITIONS_MAX: usize = 64;
 
@@ -34,6 +36,9 @@ impl Reader {
         self.turn = (self.turn + asked.len()) % self.places.len();
         let (span, body) = world.timed(connection, &messages::fetch(TOPIC, &asked, WAIT_MS, PARTITION_BYTES_MAX))?;
         for (partition, fetched) in messages::fetched(&body)? {
+            // A deposed leader may not know it yet, and lack what was read from its successor.
+            let is_elsewhere = fetched.error == OUT_OF_RANGE || TRANSIENT.contains(&fetched.error);
+            ensure(!(world.is_cluster() && is_elsewhere), || format!("Fetch: {}", fetched.error))?;
             self.take(span, partition, &fetched, events);
         }
         Ok(())

@@ -2,12 +2,12 @@
 //! Kafka's client at its default settings, with a pipeline that a crash meets full.
 
 use super::{Cast, Client, STORAGE_ERROR, TOPIC, TRANSIENT, World};
-use crate::history::{Acks, Event, Outcome, Span, Tick};
 use crate::rng::Rng;
-use crate::wire::batch::{Producer, Value, build};
+use crate::wire::batch::{Producer, build};
 use crate::wire::connection::{Connection, Request};
 use crate::wire::messages;
 use conformance::fault::{Fault, ensure, fail};
+use history::{Acks, Event, Outcome, Span, Tick, Value};
 use std::collections::VecDeque;
 
 /// Batches in flight per partition: what the broker remembers of a producer, and Kafka's own limit.

@@ -1,10 +1,10 @@
 //! Makes topics and deletes older ones, so that a crash meets the metadata log, new folders and renamed ones.
 
 use super::{Client, EXTRA, World};
-use crate::history::{Event, Span, Tick};
 use crate::wire::connection::{Connection, Request};
 use crate::wire::messages;
 use conformance::fault::Fault;
+use history::{Event, Span, Tick};
 
 /// Topics that are there at a time.
 const KEPT: u64 = 6;
@@ -50,7 +50,7 @@ impl Client for Topics {
         while world.gate.is_open() && !world.is_draining() {
             let name = format!("{EXTRA}{}", self.next);
             self.next += 1;
-            let create = messages::create_topic(&name, 2, &[]);
+            let create = messages::create_topic(&name, 2, 1, &[]);
             self.ask((name, false), &create, connection, world, events)?;
             if self.next > KEPT {
                 let old = format!("{EXTRA}{}", self.next - 1 - KEPT);

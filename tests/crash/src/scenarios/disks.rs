@@ -2,18 +2,17 @@
 //! on, and nothing of it is tried again. The other dir's partitions go on, and the next start recovers (R21, R25).
 
 use crate::Options;
-use crate::checker::check;
-use crate::history::{Event, Outcome, Span};
 use crate::load::{At, Cast, Load, STORAGE_ERROR, TOPIC, read_log};
 use crate::node::{Node, Plan};
 use crate::strace;
 use crate::volume::{Cut, Memory, Volume};
-use crate::wire::batch::{PLAIN, Value, build};
+use crate::wire::batch::{PLAIN, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::fault::{During, Fault, ensure, fail};
 use conformance::process::{CLIENT_DEADLINE, now};
 use conformance::rig::Scene;
+use history::{Event, Outcome, Span, Value, check};
 use std::path::{Path, PathBuf};
 
 /// Records that are acked before and after the fault.

@@ -2,16 +2,16 @@
 //! nothing acked is lost.
 
 use crate::Options;
-use crate::checker::check;
 use crate::load::{At, Cast, Load, STORAGE_ERROR, TOPIC, read_log};
 use crate::node::{Node, Plan};
 use crate::volume::Volume;
-use crate::wire::batch::{PLAIN, Value, build};
+use crate::wire::batch::{PLAIN, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::fault::{During, Fault, ensure};
 use conformance::process::{CLIENT_DEADLINE, run};
 use conformance::rig::Scene;
+use history::{Value, check};
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -91,7 +91,7 @@ pub(super) fn nearly(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault>
 fn goes_on(connection: &mut Connection) -> Result<(), Fault> {
     let committed = messages::committed(&connection.call(&messages::commit("full", TOPIC, &[(0, 5)]))?)?;
     ensure(committed.iter().all(|(_, error)| *error == 0), || format!("OffsetCommit: {committed:?}"))?;
-    let created = connection.call(&messages::create_topic("small", 1, &[]))?;
+    let created = connection.call(&messages::create_topic("small", 1, 1, &[]))?;
     let created = messages::topics_done(&created, true)?;
     ensure(created.iter().all(|(_, error)| *error == 0), || format!("CreateTopics: {created:?}"))?;
     let deleted = messages::topics_done(&connection.call(&messages::delete_topic("small"))?, false)?;

@@ -3,7 +3,6 @@
 //! where they do not belong.
 
 use crate::Options;
-use crate::checker::{Kind, check};
 use crate::load::TOPIC;
 use crate::node::Plan;
 use crate::session::{Answer, Session};
@@ -11,6 +10,7 @@ use crate::wire::batch::{base_offset, seal, split};
 use crate::wire::connection::Connection;
 use conformance::fault::{During, Fault, ensure, fail};
 use conformance::rig::Scene;
+use history::{Kind, check};
 use std::path::Path;
 
 /// Batches of the log that is tampered with.

@@ -4,6 +4,7 @@
 //! partition, then bytes that follow from these. So a value tells its producer, and whether it is as it was written.
 
 use conformance::fault::{Fault, ensure, fail};
+use history::{FOREIGN, Run, Value};
 
 /// Bytes of a batch before its records.
 pub const OVERHEAD: usize = 61;
@@ -12,29 +13,6 @@ const CRC_AT: usize = 17;
 const CRC_FROM: usize = 21;
 /// Producer, partition, counter.
 const VALUE_HEAD: usize = 16;
-
-/// The name of a value, which tells its producer.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Value {
-    /// The number of the rig's producer, not Kafka's id.
-    pub producer: u32,
-    /// The place among what this producer sent to this partition, from 0.
-    pub counter: u64,
-}
-
-/// A value that nobody of the rig has written.
-pub const FOREIGN: u32 = u32::MAX;
-
-/// Consecutive records of one producer with consecutive counters.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Run {
-    /// Offset of the first.
-    pub offset: i64,
-    /// The first.
-    pub first: Value,
-    /// How many.
-    pub count: u64,
-}
 
 /// The producer of a batch, as the broker is told.
 #[derive(Clone, Copy, Debug)]

@@ -3,7 +3,8 @@
 use conformance::fault::{During, Fault, ensure};
 use conformance::wire::connect;
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{SocketAddr, TcpStream};
+use std::time::Duration;
 
 /// No response asked for here is larger.
 const FRAME_BYTES_MAX: usize = 64 << 20;
@@ -30,6 +31,15 @@ impl Connection {
     /// Connects, with deadlines on both directions.
     pub fn open(address: &str) -> Result<Connection, Fault> {
         let stream = connect(address)?;
+        stream.set_nodelay(true).during("nodelay")?;
+        Ok(Connection { stream, sent: 0, read: 0 })
+    }
+
+    /// As [`Connection::open`], to a node that may be silent: connecting and each read or write fail after `patience`.
+    pub fn open_within(address: &str, patience: Duration) -> Result<Connection, Fault> {
+        let to: SocketAddr = address.parse().map_err(std::io::Error::other).during(address)?;
+        let stream = TcpStream::connect_timeout(&to, patience).during(address)?;
+        stream.set_read_timeout(Some(patience)).and_then(|()| stream.set_write_timeout(Some(patience)))?;
         stream.set_nodelay(true).during("nodelay")?;
         Ok(Connection { stream, sent: 0, read: 0 })
     }

@@ -213,9 +213,9 @@ pub fn producer_id(body: &[u8]) -> Result<(i16, i64, i16), Fault> {
 }
 
 /// CreateTopics 4 of one topic.
-pub fn create_topic(topic: &str, partitions: i32, configs: &[(&str, &str)]) -> Request {
+pub fn create_topic(topic: &str, partitions: i32, replicas: i16, configs: &[(&str, &str)]) -> Request {
     let mut to = Encoder::default();
-    to.len(1).string(topic).i32(partitions).i16(1).len(0).len(configs.len());
+    to.len(1).string(topic).i32(partitions).i16(replicas).len(0).len(configs.len());
     for (key, value) in configs {
         to.string(key).string(value);
     }

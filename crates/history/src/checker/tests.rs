@@ -1,6 +1,5 @@
-use super::{Kind, check};
-use crate::history::{Acks, Event, Outcome, Span};
-use crate::wire::batch::{FOREIGN, Run, Value};
+use super::{Kind, check, check_cluster};
+use crate::events::{Acks, Event, FOREIGN, Outcome, Run, Span, Value};
 
 fn span(invoked: u64, completed: u64) -> Span {
     Span { invoked, completed }
@@ -297,4 +296,13 @@ fn a_good_history_spoilt_anywhere_is_noticed() {
             assert_ne!(spoilt(&swapped, end), [], "records {at} and {to} swapped");
         }
     }
+}
+
+#[test]
+fn in_a_cluster_a_fetch_may_tell_a_lower_end_and_list_offsets_may_not() {
+    let acked = sent(1, 0, 0, 2, Acks::All, Some(0));
+    let fetched = [acked.clone(), read(3, 0, &[])];
+    assert!(check(&fetched).has(Kind::EndRegressed));
+    assert_eq!(check_cluster(&fetched).anomalies, []);
+    assert!(check_cluster(&[acked, latest(3, 0)]).has(Kind::EndRegressed));
 }

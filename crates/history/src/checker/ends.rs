@@ -1,10 +1,10 @@
 //! Ends of logs as clients learn them: an end that somebody has learnt, or an ack promises, is never taken back.
 
 use super::{Kind, Verdict, after};
-use crate::history::{Acks, Event, Outcome, Span};
+use crate::events::{Acks, Event, Outcome, Span};
 use std::collections::BTreeMap;
 
-pub(super) fn check(history: &[Event], verdict: &mut Verdict) {
+pub(super) fn check(history: &[Event], is_cluster: bool, verdict: &mut Verdict) {
     // Per partition: what promises an end, and what tells it.
     let mut promises: BTreeMap<i32, Vec<(Span, i64)>> = BTreeMap::new();
     let mut tellings: BTreeMap<i32, Vec<(Span, i64)>> = BTreeMap::new();
@@ -14,7 +14,9 @@ pub(super) fn check(history: &[Event], verdict: &mut Verdict) {
             | Event::Read { span, partition, high_watermark: end, .. }
             | Event::Log { span, partition, end, .. } => {
                 promises.entry(*partition).or_default().push((*span, *end));
-                tellings.entry(*partition).or_default().push((*span, *end));
+                if !(is_cluster && matches!(event, Event::Read { .. })) {
+                    tellings.entry(*partition).or_default().push((*span, *end));
+                }
             }
             Event::Sent { span, partition, count, acks: Acks::All, outcome: Outcome::Acked { base }, .. } => {
                 promises.entry(*partition).or_default().push((*span, after(*base, *count)));

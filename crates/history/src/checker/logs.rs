@@ -2,8 +2,7 @@
 //! order.
 
 use super::{Kind, Verdict, after};
-use crate::history::{Acks, Event, Outcome, Tick};
-use crate::wire::batch::{Run, Value};
+use crate::events::{Acks, Event, Outcome, Run, Tick, Value};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
 /// A log that was read.

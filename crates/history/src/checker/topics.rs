@@ -1,7 +1,7 @@
 //! Topics: there once their creation was confirmed, gone once their deletion was, in between as it comes.
 
 use super::{Kind, Verdict};
-use crate::history::{Event, Span};
+use crate::events::{Event, Span};
 use std::collections::BTreeMap;
 
 #[derive(Default)]

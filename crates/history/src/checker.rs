@@ -13,7 +13,7 @@ mod logs;
 mod placed;
 mod topics;
 
-use crate::history::{Acks, Event, Outcome, Span, Tick};
+use crate::events::{Acks, Event, Outcome, Span, Tick};
 use std::fmt;
 
 /// The kinds of anomalies.
@@ -107,14 +107,24 @@ impl Verdict {
     }
 }
 
-/// Judges a history.
+/// Judges the history of a single node.
 pub fn check(history: &[Event]) -> Verdict {
+    judge(history, false)
+}
+
+/// Judges the history of a cluster. There a fetch may tell a lower high watermark than an earlier one: a new leader
+/// learns it from its followers, and a deposed one goes on answering until it knows.
+pub fn check_cluster(history: &[Event]) -> Verdict {
+    judge(history, true)
+}
+
+fn judge(history: &[Event], is_cluster: bool) -> Verdict {
     let mut verdict = Verdict::default();
     let history = &before_cuts(history);
     count(history, &mut verdict);
     placed::check(history, &mut verdict);
     logs::check(history, &mut verdict);
-    ends::check(history, &mut verdict);
+    ends::check(history, is_cluster, &mut verdict);
     commits::check(history, &mut verdict);
     topics::check(history, &mut verdict);
     for event in history {

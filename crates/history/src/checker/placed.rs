@@ -1,8 +1,7 @@
 //! One record at an offset, one offset for a record, and each of them written by somebody.
 
 use super::{Kind, Verdict, after};
-use crate::history::Event;
-use crate::wire::batch::{FOREIGN, Run, Value};
+use crate::events::{Event, FOREIGN, Run, Value};
 use std::collections::{BTreeMap, HashMap};
 
 /// The values of one partition, by offset and by producer.

@@ -3,7 +3,7 @@
 
 use super::ends::regressions;
 use super::{Kind, Verdict};
-use crate::history::{Event, Span};
+use crate::events::{Event, Span};
 use std::collections::{BTreeMap, BTreeSet};
 
 #[derive(Default)]

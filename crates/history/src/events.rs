@@ -3,7 +3,28 @@
 //! Times are ticks of one counter, taken right before a request is sent and right after its answer was read. An
 //! operation whose answer never came has an outcome that is unknown, which is not the same as one that was refused.
 
-use crate::wire::batch::{Run, Value};
+/// The name of a value, which tells its producer.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
+pub struct Value {
+    /// The number of the rig's producer, not Kafka's id.
+    pub producer: u32,
+    /// The place among what this producer sent to this partition, from 0.
+    pub counter: u64,
+}
+
+/// A value that nobody of the rig has written.
+pub const FOREIGN: u32 = u32::MAX;
+
+/// Consecutive records of one producer with consecutive counters.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Run {
+    /// Offset of the first.
+    pub offset: i64,
+    /// The first.
+    pub first: Value,
+    /// How many.
+    pub count: u64,
+}
 
 /// A place in the order of everything that the rig did.
 pub type Tick = u64;

@@ -1,0 +1,32 @@
+//! How a client of a cluster finds the leader of the topic's only partition.
+
+use super::{TOPIC, World};
+use crate::wire::connection::Connection;
+use crate::wire::messages;
+use conformance::fault::{Fault, fail};
+use std::time::Duration;
+
+/// A client gives up a silent node after this time. Its requests may still arrive there.
+const PATIENCE: Duration = Duration::from_secs(1);
+
+/// Asks the nodes in turn until one names a leader that takes a connection. Fails when the gate closes.
+pub(super) fn connect(world: &World, addresses: &str) -> Result<Connection, Fault> {
+    let nodes: Vec<&str> = addresses.split(',').collect();
+    while world.gate.is_open() {
+        // A node may be down, or name a leader that is. The rig notices if that lasts: nothing is acked then.
+        if let Ok(connection) = connect_as_told(&nodes, nodes[world.tick() as usize % nodes.len()]) {
+            return Ok(connection);
+        }
+        world.gate.pace(1);
+    }
+    fail("the gate is closed")
+}
+
+fn connect_as_told(nodes: &[&str], asked: &str) -> Result<Connection, Fault> {
+    let topics = messages::topics(&Connection::open_within(asked, PATIENCE)?.call(&messages::metadata())?)?;
+    let placed = topics.iter().find(|(name, _)| name == TOPIC).and_then(|(_, placed)| placed.first());
+    match placed.and_then(|placed| nodes.get(usize::try_from(placed.leader - 1).ok()?)) {
+        Some(leader) => Connection::open_within(leader, PATIENCE),
+        None => fail("there is no leader"),
+    }
+}
