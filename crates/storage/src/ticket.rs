@@ -66,6 +66,8 @@ pub struct SyncTicket {
     pub up_to: Offset,
     /// How often the log had been cut by then.
     pub cuts: u64,
+    /// How often any log of its log dir had been, as the write-ahead file counts.
+    pub dir_cuts: u64,
     /// Under which key the bytes may stand in the write-ahead file; `None` for a log that is always synced itself.
     pub key: Option<WriteAheadKey>,
     /// No request waits for these bytes, and there may be many: the syncs of other logs on the device go first.

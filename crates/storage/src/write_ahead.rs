@@ -34,6 +34,7 @@ use base::{Monotonic, Offset, SeededRng};
 use block::{Control, SLOTS_AT, put_bytes, put_cut, put_follows, seal};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -74,6 +75,8 @@ pub struct WriteAhead {
     retiring: Mutex<()>,
     /// Held while a round syncs, until its error is noted.
     rounds: Mutex<()>,
+    /// How often a log of this log dir was cut. It changes only while `inner` is held.
+    cuts: AtomicU64,
 }
 
 #[derive(Debug)]
@@ -126,8 +129,8 @@ impl Area {
         buffer
     }
 
-    fn holds(&self, folder: &str) -> bool {
-        self.segments.iter().any(|(known, _)| &**known == folder)
+    fn holds(&self, folder: &Arc<str>) -> bool {
+        self.segments.range((Arc::clone(folder), Offset::ZERO)..).next().is_some_and(|(known, _)| known == folder)
     }
 }
 
@@ -160,6 +163,7 @@ impl WriteAhead {
             inner: Mutex::new(inner),
             retiring: Mutex::new(()),
             rounds: Mutex::new(()),
+            cuts: AtomicU64::new(0),
         }
     }
 
@@ -243,8 +247,8 @@ impl WriteAhead {
         self.area_bytes / 4
     }
 
-    /// Makes the written bytes of those `tickets` that have a key durable with one sync. False when there is no room:
-    /// the caller must sync the segments.
+    /// Makes the written bytes of those `tickets` that have a key durable with one sync. False when there is no room,
+    /// or a log was cut since a ticket was made: the caller must sync the segments.
     ///
     /// # Errors
     /// Disk errors; they must not be retried (R25).
@@ -253,6 +257,10 @@ impl WriteAhead {
     }
 
     fn append_to(&self, inner: &mut Inner, tickets: &[SyncTicket]) -> Result<bool, DiskError> {
+        // The bytes that such a ticket names may be others by now, or old ones that must not follow the cut's note.
+        if tickets.iter().any(|ticket| ticket.key.is_some() && ticket.dir_cuts != self.cuts()) {
+            return Ok(false);
+        }
         let mut buffer = inner.active.begin_block(std::mem::take(&mut inner.buffer));
         let writes = tickets.iter().filter(|ticket| ticket.key.is_some()).flat_map(|ticket| &ticket.writes);
         let size: u64 = writes.map(|write| write.to - write.from).sum();
@@ -344,6 +352,7 @@ impl WriteAhead {
     }
 
     fn cut_in(&self, inner: &mut Inner, key: &WriteAheadKey, base: Offset, position: u64) -> Result<(), DiskError> {
+        self.cuts.fetch_add(1, Ordering::AcqRel);
         let is_known = inner.active.holds(&key.folder) || inner.retired.as_ref().is_some_and(|a| a.holds(&key.folder));
         if !is_known {
             return Ok(());
@@ -355,6 +364,11 @@ impl WriteAhead {
             return self.retire_all(inner);
         }
         self.write_block(inner, &mut buffer)
+    }
+
+    /// See [`SyncTicket::dir_cuts`].
+    pub(crate) fn cuts(&self) -> u64 {
+        self.cuts.load(Ordering::Acquire)
     }
 
     /// Whether so much was written that retiring should begin, for rounds to go on finding room.

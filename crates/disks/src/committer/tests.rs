@@ -13,7 +13,15 @@ struct Member {
 impl Commit for Member {
     fn ticket(&self, _: &Committer) -> Result<Option<SyncTicket>, DiskError> {
         self.seen.lock().push("ticket");
-        Ok(Some(SyncTicket { writes: vec![], dirs: vec![], up_to: Offset(1), cuts: 0, key: None, gives_way: false }))
+        Ok(Some(SyncTicket {
+            writes: vec![],
+            dirs: vec![],
+            up_to: Offset(1),
+            cuts: 0,
+            dir_cuts: 0,
+            key: None,
+            gives_way: false,
+        }))
     }
     fn synced(self: Arc<Self>, _: &SyncTicket) {
         self.seen.lock().push("synced");

@@ -50,7 +50,8 @@ impl Log {
             return Ok(None);
         }
         let key = self.write_ahead.as_ref().map(|(_, topic_id)| self.key_of(*topic_id));
-        Ok(Some(SyncTicket { writes, dirs, up_to: self.log_end, cuts: self.cuts, key, gives_way: false }))
+        let dir_cuts = self.write_ahead.as_ref().map_or(0, |(write_ahead, _)| write_ahead.cuts());
+        Ok(Some(SyncTicket { writes, dirs, up_to: self.log_end, cuts: self.cuts, dir_cuts, key, gives_way: false }))
     }
 
     /// Up to where the log is durable once `ticket` was committed; `None` when it was cut since, so that nobody can

@@ -318,3 +318,56 @@ fn r25_a_sync_that_failed_elsewhere_meanwhile_is_the_rounds_failure() {
     assert!(done.is_err());
     assert!(round(&disk, &write_ahead, &mut logs).is_err(), "and of every one after it");
 }
+
+/// Confirms one more record by the write-ahead file, cuts the power, and says whether the first log is as it was.
+fn survive_a_power_cut(disk: &FaultyMemDisk, write_ahead: &WriteAhead, logs: &mut [Log]) -> bool {
+    append(logs, 33);
+    assert_eq!(round(disk, write_ahead, logs).unwrap(), Committed::WriteAhead);
+    let (confirmed, left) = (values(&mut logs[0]), disk.crash());
+    let is_whole = replay(&left, Path::new("/d")).unwrap().passed_by.is_empty();
+    let (mut log, _) = Log::open(Arc::new(left), options("/d/t-0".into(), Offset::ZERO, false)).unwrap();
+    is_whole && values(&mut log) == confirmed
+}
+
+/// The old ticket names bytes of the segment that are the middle of a new batch by now.
+#[test]
+fn a_ticket_from_before_a_cut_does_not_hide_what_is_confirmed_after_it() {
+    for seed in 0..20 {
+        let disk = FaultyMemDisk::new(seed);
+        let (write_ahead, mut logs) = logs(&disk, 4);
+        for _ in 0..2 {
+            append(&mut logs, 10);
+            round(&disk, &write_ahead, &mut logs).unwrap();
+        }
+        append(&mut logs, 10);
+        let old = tickets(&mut logs);
+        logs[0].truncate_to(Offset(1)).unwrap();
+        append(&mut logs, 300);
+        commit(&disk, Path::new("/d"), Some(&write_ahead), &old).unwrap();
+        assert!(survive_a_power_cut(&disk, &write_ahead, &mut logs), "seed {seed}");
+    }
+}
+
+/// A replica leaves the node and comes back with other records. Without the note of a cut, which is the negative
+/// control, the old records take their place.
+#[test]
+fn a_log_that_is_made_again_gets_nothing_of_the_one_before() {
+    let survives = |seed, is_noted| {
+        let disk = FaultyMemDisk::new(seed);
+        let (write_ahead, mut logs) = logs(&disk, 4);
+        append(&mut logs, 10);
+        round(&disk, &write_ahead, &mut logs).unwrap();
+        disk.rename(Path::new("/d/t-0"), Path::new("/d/gone")).unwrap();
+        if is_noted {
+            let key = crate::WriteAheadKey { folder: "t-0".into(), topic_id: Uuid(1) };
+            write_ahead.cut(&key, Offset::ZERO, 0).unwrap();
+        }
+        logs[0] = Log::create(Arc::new(disk.clone()), options("/d/t-0".into(), Offset::ZERO, false)).unwrap();
+        logs[0].write_topic_id(Uuid(1)).unwrap();
+        logs[0].attach(Arc::clone(&write_ahead), Uuid(1));
+        disk.sync_filesystem(Path::new("/d")).unwrap();
+        survive_a_power_cut(&disk, &write_ahead, &mut logs)
+    };
+    assert!((0..20).all(|seed| survives(seed, true)));
+    assert!(!(0..20).all(|seed| survives(seed, false)));
+}

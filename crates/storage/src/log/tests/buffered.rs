@@ -93,7 +93,8 @@ fn r25_a_commit_that_gives_way_is_written_back_in_slices_and_fails_with_any_of_t
         let watched = Arc::new(Watched { file, fails_at, seen: Mutex::default() });
         let file = OpenFile::new(Arc::clone(&watched) as Arc<dyn DiskFile>);
         let writes = vec![UnsyncedWrite { file, base: Offset::ZERO, from: 200 << 10, to: 600 << 10 }];
-        let ticket = SyncTicket { writes, dirs: Vec::new(), up_to: Offset(1), cuts: 0, key: None, gives_way };
+        let ticket =
+            SyncTicket { writes, dirs: Vec::new(), up_to: Offset(1), cuts: 0, dir_cuts: 0, key: None, gives_way };
         let is_committed = commit(&disk, Path::new("/d"), None, std::slice::from_ref(&ticket)).is_ok();
         ticket.drop_behind();
         (is_committed, watched.seen.lock().unwrap().clone())
@@ -114,7 +115,8 @@ fn bytes_that_were_appended_after_the_ticket_are_written_back_in_slices_too() {
     let watched = Arc::new(Watched { file, fails_at: None, seen: Mutex::default() });
     let file = OpenFile::new(Arc::clone(&watched) as Arc<dyn DiskFile>);
     let writes = vec![UnsyncedWrite { file, base: Offset::ZERO, from: 0, to: 256 << 10 }];
-    let ticket = SyncTicket { writes, dirs: Vec::new(), up_to: Offset(1), cuts: 0, key: None, gives_way: true };
+    let ticket =
+        SyncTicket { writes, dirs: Vec::new(), up_to: Offset(1), cuts: 0, dir_cuts: 0, key: None, gives_way: true };
     commit(&disk, Path::new("/d"), None, &[ticket]).unwrap();
     let slices = [("write back", 0, 256), ("write back", 256, 256), ("write back", 512, 88)];
     assert_eq!(*watched.seen.lock().unwrap(), slices);
