@@ -2,9 +2,11 @@
 
 mod cluster {
     mod compaction;
+    mod controllers;
     mod disks;
     mod followers;
     mod lag;
+    mod leaders;
     pub(crate) mod login;
     pub(crate) mod nodes;
     mod publishing;

@@ -186,9 +186,12 @@ impl Copier {
     fn wanted(&mut self) -> Vec<(Key, Copied)> {
         let now = Instant::now();
         let mut wanted = Vec::new();
-        let (followed, forgotten) = (&mut self.followed, &mut self.forgotten);
+        let (broker, followed, forgotten) = (&self.broker, &mut self.followed, &mut self.forgotten);
         self.changed.retain(|key| {
             let Some(one) = followed.get_mut(key) else { return false };
+            if one.paused_until.is_some_and(|until| until <= now) {
+                one.paused_until = throttled(broker, &one.partition).map(|wait| now + wait);
+            }
             if one.paused_until.is_some_and(|until| until > now) {
                 return true;
             }
@@ -400,15 +403,12 @@ impl Copier {
 
     /// Leaves a partition alone for as long as the throttle of followers says.
     fn throttle(&mut self, key: Key, partition: &Partition, bytes: usize) {
-        let (broker, now) = (Arc::clone(&self.broker), self.broker.clock.monotonic());
-        let (throttle, image) = (&broker.replicas.throttle, broker.quorum.borrowed_image());
-        if throttle.wait(Side::Follower, &image, &partition.tp, broker.node_id, now).is_none() {
+        if throttled(&self.broker, partition).is_none() {
             return;
         }
-        throttle.count(Side::Follower, now, bytes);
-        let wait = throttle.wait(Side::Follower, &image, &partition.tp, broker.node_id, now).unwrap_or_default();
-        if !wait.is_zero() {
-            self.pause(key, wait.min(THROTTLED_MAX));
+        self.broker.replicas.throttle.count(Side::Follower, self.broker.clock.monotonic(), bytes);
+        if let Some(wait) = throttled(&self.broker, partition).filter(|wait| !wait.is_zero()) {
+            self.pause(key, wait);
         }
     }
 
@@ -429,6 +429,13 @@ impl Copier {
             }
         }
     }
+}
+
+/// How long the throttle of followers holds a partition back before it is asked again; `None` when it is not for it.
+fn throttled(broker: &Broker, partition: &Partition) -> Option<Duration> {
+    let (image, now) = (broker.quorum.borrowed_image(), broker.clock.monotonic());
+    let wait = broker.replicas.throttle.wait(Side::Follower, &image, &partition.tp, broker.node_id, now)?;
+    Some(wait.min(THROTTLED_MAX))
 }
 
 /// Asks the leader to answer this follower's waiting fetch now. A nudge that fails only costs that wait.

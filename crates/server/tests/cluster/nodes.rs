@@ -24,6 +24,8 @@ struct Member {
     folder: Scratch,
     for_clients: ReservedPort,
     for_controllers: ReservedPort,
+    /// Listened on only where `inter.broker.listener.name` is set.
+    for_brokers: ReservedPort,
     starts: u64,
 }
 
@@ -80,7 +82,8 @@ impl Cluster {
         let member = |id: i32| {
             let folder = Scratch::within(Path::new(env!("CARGO_TARGET_TMPDIR")), &format!("{name}-{id}"));
             let (for_clients, for_controllers) = (ReservedPort::new(), ReservedPort::new());
-            let member = Member { node: None, folder, for_clients, for_controllers, starts: 0 };
+            let for_brokers = ReservedPort::new();
+            let member = Member { node: None, folder, for_clients, for_controllers, for_brokers, starts: 0 };
             member.format(id, directory(id), quorum);
             member
         };
@@ -97,6 +100,13 @@ impl Cluster {
         std::fs::remove_dir_all(&*member.folder).expect("the folder goes");
         std::fs::create_dir(&*member.folder).expect("a folder");
         member.format(id, Uuid(directory(id).0 + 1_000), quorum);
+    }
+
+    /// Gives a controller that does not run another port, and returns it.
+    pub(crate) fn move_controller(&mut self, id: i32) -> u16 {
+        let member = self.member(id);
+        member.for_controllers = ReservedPort::new();
+        member.for_controllers.address().port()
     }
 
     fn member(&mut self, id: i32) -> &mut Member {
@@ -129,12 +139,15 @@ impl Cluster {
         let member = &self.members[usize::try_from(id - 1).expect("nodes begin with 1")];
         let (clients, controllers) = (member.for_clients.address(), member.for_controllers.address());
         let both = ("broker,controller", format!("PLAINTEXT://{clients},CONTROLLER://{controllers}"));
-        let (roles, listeners) = match self.quorum {
+        let (roles, mut listeners) = match self.quorum {
             Quorum::Static(count) if usize::try_from(id).is_ok_and(|id| id <= count) => both,
             Quorum::Founded => both,
             Quorum::Apart if id == 1 => ("controller", format!("CONTROLLER://{controllers}")),
             Quorum::Static(_) | Quorum::Apart => ("broker", format!("PLAINTEXT://{clients}")),
         };
+        if let Some((_, name)) = self.configs.iter().find(|(key, _)| *key == "inter.broker.listener.name") {
+            listeners = format!("{listeners},{name}://{}", member.for_brokers.address());
+        }
         let mut properties = Properties::default();
         for (name, value) in [
             ("process.roles", roles.to_owned()),
@@ -191,6 +204,12 @@ impl Cluster {
         addresses.collect::<Vec<_>>().join(",")
     }
 
+    /// The addresses of the listeners that `inter.broker.listener.name` names.
+    pub(crate) fn among_brokers(&self) -> String {
+        let addresses = self.members.iter().map(|member| member.for_brokers.address().to_string());
+        addresses.collect::<Vec<_>>().join(",")
+    }
+
     /// Extensions and lengths of the files of a partition's folder on a node.
     fn files(&self, id: usize, partition: &str) -> Vec<(String, u64)> {
         let entries = std::fs::read_dir(self.members[id - 1].folder.join(partition)).into_iter().flatten();
@@ -217,6 +236,11 @@ impl Cluster {
     /// The text of a file in a node's log dir; empty when there is none.
     pub(crate) fn text_of(&self, id: usize, file: &str) -> String {
         std::fs::read_to_string(self.members[id - 1].folder.join(file)).unwrap_or_default()
+    }
+
+    /// The bytes of a file in a node's log dir.
+    pub(crate) fn bytes_of(&self, id: usize, file: &str) -> Vec<u8> {
+        std::fs::read(self.members[id - 1].folder.join(file)).expect("the file is there")
     }
 
     /// Bytes of a partition's segments on a node.

@@ -5,17 +5,17 @@ use crate::{begin, client, consume, make, produce};
 use client::{Admin, QuorumDescription};
 use std::collections::BTreeMap;
 
-async fn quorum(admin: &Admin) -> QuorumDescription {
+pub(crate) async fn quorum(admin: &Admin) -> QuorumDescription {
     admin.describe_quorum().await.expect("the quorum has a leader")
 }
 
-fn ids(replicas: &[client::QuorumReplica]) -> Vec<i32> {
+pub(crate) fn ids(replicas: &[client::QuorumReplica]) -> Vec<i32> {
     let mut ids: Vec<i32> = replicas.iter().map(|replica| replica.node_id).collect();
     ids.sort_unstable();
     ids
 }
 
-async fn until_voters_are(admin: &Admin, expected: &[i32]) {
+pub(crate) async fn until_voters_are(admin: &Admin, expected: &[i32]) {
     let are_as_expected = async || admin.describe_quorum().await.is_ok_and(|quorum| ids(&quorum.voters) == expected);
     until(&format!("the voters are {expected:?}"), are_as_expected).await;
 }

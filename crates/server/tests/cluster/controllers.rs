@@ -1,0 +1,120 @@
+//! Controllers that fall behind, move and go for good, as DescribeQuorum shows them (KIP-836, KIP-853).
+
+use super::nodes::{Cluster, Quorum, until};
+use super::voters::{ids, quorum, until_voters_are};
+use base::{ErrorCode, NodeId};
+use client::{Admin, Client, NewTopic, QuorumDescription, QuorumReplica};
+use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
+use record::control::{Voter, VoterEndpoint, Voters};
+
+/// Node 1 has to stay the leader on a busy machine, for a new leader knows nothing of earlier fetches.
+const STEADY: [(&str, &str); 1] = [("controller.quorum.fetch.timeout.ms", "30000")];
+const METADATA_LOG: &str = "__cluster_metadata-0/00000000000000000000.log";
+
+/// Nodes 1, 2 and 3 vote, and the others observe.
+async fn three_voters(name: &str, nodes: i32) -> (Cluster, Admin) {
+    let cluster = Cluster::of(name, nodes, Quorum::Founded, &STEADY);
+    cluster.wait_ready().await;
+    let admin = Admin::new(crate::client(&cluster).await);
+    let all: Vec<i32> = (1..=nodes).collect();
+    until("all controllers are registered", async || quorum(&admin).await.controllers.keys().eq(&all)).await;
+    for node in [2, 3] {
+        let votes = async || {
+            let now = quorum(&admin).await;
+            ids(&now.voters).contains(&node)
+                || admin.add_controller(&replica(&now, node), &now.controllers[&node]).await.is_ok()
+        };
+        until("the controller becomes a voter", votes).await;
+    }
+    until_voters_are(&admin, &[1, 2, 3]).await;
+    (cluster, admin)
+}
+
+fn replica(quorum: &QuorumDescription, node: i32) -> QuorumReplica {
+    let mut all = quorum.voters.iter().chain(&quorum.observers);
+    *all.find(|replica| replica.node_id == node).expect("the leader knows it")
+}
+
+/// Waits until the nodes have all that is committed, and were caught up later than `since_ms`.
+async fn until_caught_up(admin: &Admin, nodes: &[i32], since_ms: i64) {
+    let have_caught_up = async || {
+        let now = quorum(admin).await;
+        let mut replicas = nodes.iter().map(|node| replica(&now, *node));
+        replicas.all(|one| {
+            assert!(one.last_caught_up_ms <= one.last_fetch_ms, "{now:?}");
+            one.log_end_offset >= now.high_watermark && one.last_caught_up_ms > since_ms
+        })
+    };
+    until(&format!("nodes {nodes:?} have caught up"), have_caught_up).await;
+}
+
+#[tokio::test]
+async fn a_voter_and_an_observer_that_are_stopped_lag_until_they_are_back() {
+    let (mut cluster, admin) = three_voters("quorum-lag", 4).await;
+    until_caught_up(&admin, &[1, 2, 3, 4], 0).await;
+    cluster.stop(3).await;
+    cluster.stop(4).await;
+    let topic = NewTopic { name: "missed".to_owned(), replication_factor: Some(1), ..NewTopic::default() };
+    admin.create_topic(&topic, false).await.expect("two voters are a majority");
+    let since_ms = replica(&quorum(&admin).await, 1).last_fetch_ms;
+    until_caught_up(&admin, &[1, 2], since_ms).await;
+
+    let seen = quorum(&admin).await;
+    assert_eq!((seen.leader_id, ids(&seen.voters), ids(&seen.observers)), (1, vec![1, 2, 3], vec![4]));
+    for stopped in [replica(&seen, 3), replica(&seen, 4)] {
+        assert!((1..seen.high_watermark).contains(&stopped.log_end_offset), "{seen:?}");
+        assert!((1..=stopped.last_fetch_ms).contains(&stopped.last_caught_up_ms), "{seen:?}");
+        assert!(stopped.last_fetch_ms < replica(&seen, 2).last_caught_up_ms, "{seen:?}");
+    }
+
+    cluster.run(3);
+    cluster.run(4);
+    until_caught_up(&admin, &[3, 4], since_ms).await;
+}
+
+#[tokio::test]
+async fn a_voter_comes_back_at_another_port_and_is_unregistered_when_it_has_gone() {
+    let (mut cluster, admin) = three_voters("voter-moves", 3).await;
+    cluster.stop(3).await;
+    let port = cluster.move_controller(3);
+    cluster.run(3);
+    until("the new port is told", async || quorum(&admin).await.controllers[&3][0].port == port).await;
+    // The controller's registration has the port too, so only the log shows that UpdateRaftVoter was heard.
+    let moved = quorum(&admin).await;
+    let record = voters_record(&moved);
+    let is_copied = async || cluster.bytes_of(2, METADATA_LOG).windows(record.len()).any(|bytes| bytes == record);
+    until("the record of the voters has the new port", is_copied).await;
+
+    cluster.stop(3).await;
+    let is_removed = async || {
+        !ids(&quorum(&admin).await.voters).contains(&3) || admin.remove_controller(&replica(&moved, 3)).await.is_ok()
+    };
+    until("node 3 votes no more", is_removed).await;
+    until_voters_are(&admin, &[1, 2]).await;
+    assert!(quorum(&admin).await.controllers.contains_key(&3), "it is registered still");
+    assert_eq!(unregister(admin.client(), 3).await, ErrorCode::None.code());
+    until("node 3 is listed no more", async || quorum(&admin).await.controllers.keys().eq(&[1, 2])).await;
+    assert_eq!(unregister(admin.client(), 3).await, ErrorCode::ControllerIdNotRegistered.code());
+}
+
+/// The value of the control record that names these voters with these endpoints.
+fn voters_record(quorum: &QuorumDescription) -> Vec<u8> {
+    let voter = |node: i32| {
+        let at = quorum.controllers[&node][0].clone();
+        Voter {
+            node: NodeId(node),
+            directory_id: replica(quorum, node).directory_id,
+            endpoints: vec![VoterEndpoint { name: at.listener, host: at.host, port: at.port }],
+            kraft_version_min: 0,
+            kraft_version_max: 1,
+        }
+    };
+    Voters { voters: ids(&quorum.voters).into_iter().map(voter).collect() }.encode()
+}
+
+async fn unregister(client: &Client, controller_id: i32) -> i16 {
+    let request = UnregisterControllerRequest { controller_id, ..Default::default() };
+    let channel = client.any_channel().await.expect("a connection");
+    let frame = client.send(&channel, &request).await.expect("an answer");
+    frame.decode().expect("an UnregisterController response").error_code
+}

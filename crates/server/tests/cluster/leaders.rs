@@ -1,0 +1,263 @@
+//! Leaders and replicas that change: elections, throttled moves, and how clients and metrics tell of them.
+
+use super::login::{USERS, options, security};
+use super::nodes::{Cluster, until};
+use crate::{consume, produce};
+use base::{ErrorCode, Uuid};
+use client::{
+    Acks, Admin, Client, ClientOptions, ConfigResource, Lane, NewTopic, PartitionMetadata, Producer, ProducerOptions,
+};
+use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
+use protocol::wire::Records;
+use record::{BatchBuilder, BatchOptions, NewRecord};
+use std::collections::BTreeMap;
+
+/// A busy machine may not cost a broker its session, and with it its partitions.
+const LONG_SESSION: (&str, &str) = ("broker.session.timeout.ms", "3600000");
+
+/// Clients have to log in and brokers have no login to send, so a broker at the wrong listener would copy nothing.
+const TWO_LISTENERS: [(&str, &str); 5] = [
+    ("inter.broker.listener.name", "INTERNAL"),
+    ("listener.security.protocol.map", "PLAINTEXT:SASL_PLAINTEXT,INTERNAL:PLAINTEXT,CONTROLLER:PLAINTEXT"),
+    ("sasl.enabled.mechanisms", "PLAIN"),
+    ("listener.name.plaintext.plain.sasl.jaas.config", USERS),
+    LONG_SESSION,
+];
+
+/// Three brokers, of which node 1 is the only controller.
+async fn begin(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Producer) {
+    let cluster = Cluster::start_with(name, 3, 1, configs);
+    cluster.wait_ready().await;
+    let client = crate::client(&cluster).await;
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    (cluster, Admin::new(client), producer)
+}
+
+async fn make(admin: &Admin, name: &str, replicas: &[i32], configs: &[(&str, &str)]) {
+    let assignments = BTreeMap::from([(0, replicas.to_vec())]);
+    let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    let topic = NewTopic { name: name.to_owned(), assignments, configs, ..NewTopic::default() };
+    admin.create_topic(&topic, false).await.expect("the topic is made");
+}
+
+async fn reassign(admin: &Admin, topic: &str, replicas: &[i32]) {
+    let refused = admin.reassign(&[(topic.to_owned(), 0, Some(replicas.to_vec()))]).await.expect("an answer");
+    assert!(refused.is_empty(), "{refused:?}");
+}
+
+/// Asks for an election in partition 0, and returns the reason if there is none.
+async fn elect(admin: &Admin, topic: &str, unclean: bool) -> Option<ErrorCode> {
+    let refused = admin.elect_leaders(Some(&[(topic.to_owned(), 0)]), unclean).await.expect("an answer");
+    refused.first().map(|refused| refused.error.code().expect("the controller's reason"))
+}
+
+/// Waits until partition 0 has this leader and these replicas in sync, in any order.
+async fn until_led(admin: &Admin, topic: &str, leader: i32, isr: &[i32]) {
+    let fits = |now: &PartitionMetadata| {
+        now.leader == leader && now.isr.len() == isr.len() && isr.iter().all(|node| now.isr.contains(node))
+    };
+    let is_so = async || admin.describe_topic(topic).await.is_ok_and(|topic| fits(&topic.partitions[0]));
+    until(&format!("{leader} leads {topic} with {isr:?} in sync"), is_so).await;
+}
+
+/// The sum of `thalweg_NAME` over the nodes that run.
+async fn metric(cluster: &Cluster, name: &str) -> i64 {
+    let (text, start) = (cluster.metrics().await, format!("thalweg_{name} "));
+    let values = text.lines().filter_map(|line| line.strip_prefix(&start));
+    values.map(|value| value.parse::<i64>().expect("a number")).reduce(|a, b| a + b).expect("it is exported")
+}
+
+async fn until_metrics(cluster: &Cluster, expected: &[(&str, i64)]) {
+    for (name, value) in expected {
+        until(&format!("{name} is {value}"), async || metric(cluster, name).await == *value).await;
+    }
+}
+
+#[tokio::test]
+async fn metrics_follow_a_replica_that_stops_and_returns() {
+    let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), LONG_SESSION];
+    let (mut cluster, admin, producer) = begin("replica-metrics", &configs).await;
+    let (lacking, lag) = ("under_replicated_partitions", "replica_lag_records");
+    let (shrinks, expansions) = ("isr_shrinks_total", "isr_expansions_total");
+    make(&admin, "t", &[2, 3], &[]).await;
+    produce(&producer, "t", 0..5).await;
+    until_metrics(&cluster, &[(lacking, 0), (lag, 0), (shrinks, 0), (expansions, 0), ("elections_total", 1)]).await;
+    cluster.stop(3).await;
+    produce(&producer, "t", 5..12).await;
+    until_metrics(&cluster, &[(lacking, 1), (lag, 7), (shrinks, 1), (expansions, 0)]).await;
+    cluster.run(3);
+    until_metrics(&cluster, &[(lacking, 0), (lag, 0), (shrinks, 1), (expansions, 1), ("elections_total", 1)]).await;
+}
+
+#[tokio::test]
+async fn a_replica_that_is_out_of_sync_leads_only_after_an_unclean_election() {
+    let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), LONG_SESSION];
+    let (mut cluster, admin, producer) = begin("unclean", &configs).await;
+    make(&admin, "t", &[2, 3], &[]).await;
+    produce(&producer, "t", 0..5).await;
+    cluster.stop(3).await;
+    produce(&producer, "t", 5..10).await;
+    assert_eq!(metric(&cluster, "offline_partitions").await, 0);
+    cluster.stop(2).await;
+    cluster.run(3);
+    cluster.wait_ready().await;
+    until_metrics(&cluster, &[("fenced_brokers", 1), ("offline_partitions", 1), ("elections_total", 0)]).await;
+    assert_eq!(elect(&admin, "t", false).await, Some(ErrorCode::PreferredLeaderNotAvailable));
+    assert_eq!(admin.describe_topic("t").await.expect("it is known").partitions[0].leader, -1);
+
+    assert_eq!(elect(&admin, "t", true).await, None);
+    until_led(&admin, "t", 3, &[3]).await;
+    until_metrics(&cluster, &[("offline_partitions", 0), ("elections_total", 1)]).await;
+    // The records that only node 2 had are the price, and node 2 gives them up when it is back. They leave a gap in
+    // the first producer's sequence, so another one goes on.
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    produce(&producer, "t", 10..13).await;
+    cluster.run(2);
+    until_led(&admin, "t", 3, &[2, 3]).await;
+    cluster.stop(3).await;
+    until_led(&admin, "t", 2, &[2]).await;
+    assert_eq!(consume(admin.client(), "t", 8).await, [0, 1, 2, 3, 4, 10, 11, 12]);
+}
+
+#[tokio::test]
+async fn the_timer_gives_a_partition_back_to_its_preferred_leader() {
+    let configs = [("leader.imbalance.check.interval.seconds", "1"), LONG_SESSION];
+    let (mut cluster, admin, producer) = begin("preferred", &configs).await;
+    make(&admin, "t", &[3, 1], &[]).await;
+    produce(&producer, "t", 0..3).await;
+    cluster.stop(3).await;
+    until_led(&admin, "t", 1, &[1]).await;
+    produce(&producer, "t", 3..6).await;
+    cluster.run(3);
+    until_led(&admin, "t", 3, &[1, 3]).await;
+    assert_eq!(consume(admin.client(), "t", 6).await, (0..6).collect::<Vec<_>>());
+}
+
+/// A fetch carries one batch, and the throttle lets one pass in 11 s: all 40 would take longer than any test waits.
+#[tokio::test]
+async fn a_throttle_holds_a_move_back_until_it_is_lifted() {
+    let (cluster, admin, producer) = begin("throttled", &[("replica.fetch.max.bytes", "100"), LONG_SESSION]).await;
+    let set_rate = async |rate: Option<&str>| {
+        let changes = BTreeMap::from([("leader.replication.throttled.rate".to_owned(), rate.map(str::to_owned))]);
+        admin.alter_configs(&ConfigResource::Broker(Some(1)), &changes).await.expect("the rate is changed");
+    };
+    set_rate(Some("1")).await;
+    make(&admin, "held", &[1], &[("leader.replication.throttled.replicas", "0:1")]).await;
+    make(&admin, "free", &[1], &[]).await;
+    produce(&producer, "held", 0..40).await;
+    produce(&producer, "free", 0..40).await;
+    reassign(&admin, "held", &[2]).await;
+    until("the copy has begun", async || cluster.log_bytes(2, "held-0") > 0).await;
+    // A move of the same size between the same nodes stands in for a clock: it begins later and ends first.
+    reassign(&admin, "free", &[2]).await;
+    until_led(&admin, "free", 2, &[2]).await;
+    let moving = admin.reassignments().await.expect("an answer");
+    assert_eq!(moving.iter().map(|one| (&*one.topic, &*one.adding)).collect::<Vec<_>>(), [("held", &[2][..])]);
+    assert!(cluster.log_bytes(2, "held-0") < cluster.log_bytes(1, "held-0") / 2);
+
+    set_rate(None).await;
+    until_led(&admin, "held", 2, &[2]).await;
+    assert_eq!(admin.reassignments().await.expect("an answer"), []);
+    assert_eq!(consume(admin.client(), "held", 40).await, (0..40).collect::<Vec<_>>());
+}
+
+/// The throttle lets one batch pass in 11 s. A follower used to fetch once a second at any rate.
+#[tokio::test]
+async fn a_follower_keeps_to_its_throttle_until_it_is_lifted() {
+    let configs = [("replica.fetch.max.bytes", "100"), ("metadata.max.idle.interval.ms", "500"), LONG_SESSION];
+    let (cluster, admin, producer) = begin("throttled-follower", &configs).await;
+    let set_rate = async |rate: Option<&str>| {
+        let changes = BTreeMap::from([("follower.replication.throttled.rate".to_owned(), rate.map(str::to_owned))]);
+        admin.alter_configs(&ConfigResource::Broker(Some(2)), &changes).await.expect("the rate is changed");
+    };
+    set_rate(Some("1")).await;
+    make(&admin, "held", &[1], &[("follower.replication.throttled.replicas", "0:2")]).await;
+    produce(&producer, "held", 0..40).await;
+    reassign(&admin, "held", &[2]).await;
+    until("the copy has begun", async || cluster.log_bytes(2, "held-0") > 0).await;
+    // An idle controller writes a record twice a second, which stands in for a clock.
+    let records = async || admin.describe_quorum().await.expect("an answer").high_watermark;
+    let before = records().await;
+    until("ten more are written", async || records().await >= before + 10).await;
+    let batches = cluster.log_bytes(2, "held-0") * 40 / cluster.log_bytes(1, "held-0");
+    assert!(batches <= 2, "{batches} batches were copied");
+
+    set_rate(None).await;
+    until_led(&admin, "held", 2, &[2]).await;
+}
+
+#[tokio::test]
+async fn brokers_copy_at_their_own_listener_and_each_caller_is_told_of_leaders_at_the_one_it_uses() {
+    let cluster = Cluster::start_with("two-listeners", 3, 1, &TWO_LISTENERS);
+    cluster.wait_ready().await;
+    let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
+    let outside = Client::connect(&cluster.bootstrap(), alice).await.expect("she is known");
+    let inside = Client::connect(&cluster.among_brokers(), ClientOptions::default()).await.expect("a node answers");
+    let admin = Admin::new(outside.clone());
+    make(&admin, "t", &[1, 2, 3], &[("min.insync.replicas", "3")]).await;
+    let confirmed_by_all = ProducerOptions { acks: Acks::All, ..ProducerOptions::default() };
+    let producer = Producer::new(outside.clone(), confirmed_by_all).await.expect("a producer");
+    produce(&producer, "t", 0..5).await;
+    assert_eq!(consume(&outside, "t", 5).await, (0..5).collect::<Vec<_>>());
+
+    // A follower serves consumers (KIP-392), and sends one away only if it knows an older leader.
+    reassign(&admin, "t", &[2, 1, 3]).await;
+    assert_eq!(elect(&admin, "t", false).await, None);
+    until_led(&admin, "t", 2, &[1, 2, 3]).await;
+    let topic = admin.describe_topic("t").await.expect("it is known");
+    let leader = (2, topic.partitions[0].leader_epoch);
+    for (client, addresses) in [(&outside, cluster.bootstrap()), (&inside, cluster.among_brokers())] {
+        let addresses: Vec<&str> = addresses.split(',').collect();
+        until("all brokers are listed", async || client.refresh_all().await.is_ok_and(|all| all.brokers.len() == 3))
+            .await;
+        assert_eq!(client.metadata().brokers.values().map(|broker| broker.address()).collect::<Vec<_>>(), addresses);
+        until("node 3 knows the new leader", async || produce_at_3(client, topic.id).await.leader == leader).await;
+        let told = |code: ErrorCode| Told { code: code.code(), leader, endpoints: vec![(2, addresses[1].to_owned())] };
+        assert_eq!(produce_at_3(client, topic.id).await, told(ErrorCode::NotLeaderOrFollower));
+        until("node 3 follows it", async || fetch_at_3(client, topic.id, 16).await.code != 0).await;
+        for version in 16..=18 {
+            assert_eq!(fetch_at_3(client, topic.id, version).await, told(ErrorCode::FencedLeaderEpoch), "v{version}");
+        }
+        let older = Told { leader: (-1, -1), endpoints: Vec::new(), ..told(ErrorCode::FencedLeaderEpoch) };
+        assert_eq!(fetch_at_3(client, topic.id, 15).await, older);
+    }
+}
+
+/// The part of an answer that sends a client to the leader (KIP-951).
+#[derive(Debug, PartialEq, Eq)]
+struct Told {
+    code: i16,
+    /// Its id and epoch.
+    leader: (i32, i32),
+    endpoints: Vec<(i32, String)>,
+}
+
+async fn produce_at_3(client: &Client, topic_id: Uuid) -> Told {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(&NewRecord::default());
+    let data = PartitionProduceData { records: Records::Bytes(builder.build().into()), ..Default::default() };
+    let topic = TopicProduceData { topic_id, partition_data: vec![data], ..Default::default() };
+    let request = ProduceRequest { acks: 1, timeout_ms: 60_000, topic_data: vec![topic], ..Default::default() };
+    let channel = client.channel(Lane::COMMON, 3).await.expect("a connection");
+    let frame = channel.send(&request, 13).await.expect("an answer");
+    let response = frame.decode().expect("a Produce response");
+    let answer = &response.responses[0].partition_responses[0];
+    let endpoints = response.node_endpoints.iter().map(|at| (at.node_id, format!("{}:{}", at.host, at.port)));
+    let leader = (answer.current_leader.leader_id, answer.current_leader.leader_epoch);
+    Told { code: answer.error_code, leader, endpoints: endpoints.collect() }
+}
+
+/// Fetches as a consumer that knows only the partition's first leader epoch.
+async fn fetch_at_3(client: &Client, topic_id: Uuid, version: i16) -> Told {
+    let partition = FetchPartition { current_leader_epoch: 0, partition_max_bytes: 1_000, ..Default::default() };
+    let topic = FetchTopic { topic_id, partitions: vec![partition], ..Default::default() };
+    let request = FetchRequest { topics: vec![topic], ..Default::default() };
+    let channel = client.channel(Lane::COMMON, 3).await.expect("a connection");
+    let frame = channel.send(&request, version).await.expect("an answer");
+    let response = frame.decode().expect("a Fetch response");
+    let answer = &response.responses[0].partitions[0];
+    let endpoints = response.node_endpoints.iter().map(|at| (at.node_id, format!("{}:{}", at.host, at.port)));
+    let leader = (answer.current_leader.leader_id, answer.current_leader.leader_epoch);
+    Told { code: answer.error_code, leader, endpoints: endpoints.collect() }
+}
