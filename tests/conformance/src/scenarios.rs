@@ -4,6 +4,7 @@ mod admin;
 mod attacks;
 mod bulk;
 mod cluster;
+mod cluster_commands;
 mod cluster_tools;
 mod codecs;
 mod commands;
@@ -11,6 +12,7 @@ mod console;
 mod crash;
 pub(crate) mod differential;
 mod disk;
+mod dump_commands;
 mod durability;
 mod examples;
 mod exchange;
@@ -81,6 +83,7 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("dump_log_segments_reads_segments_and_indexes", disk::dump_log_segments),
     ("dump_log_segments_reads_the_metadata_log", disk::dump_metadata_log),
     ("storage_dump_reads_kafkas_files", disk::storage_dump_reads_kafka),
+    ("storage_dump_tells_records_and_commits_as_json", dump_commands::as_json),
     ("files_of_the_same_workload_are_alike", files::same_workload),
     ("kafka_takes_over_a_data_dir_and_gives_it_back", exchange::kafka_takes_over),
     ("a_data_dir_that_kafka_formatted_is_taken_over", exchange::kafka_formatted),
@@ -136,6 +139,7 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("every_example_in_a_help_works", examples::work),
     ("demo_verifies_what_it_streams", commands::demo),
     ("a_demo_loses_nothing_when_a_node_is_killed", commands::demo_of_several_nodes),
+    ("our_commands_move_replicas_and_tell_of_a_missing_node", cluster_commands::work),
     ("kafkas_tools_change_a_cluster", cluster_tools::work),
     ("a_kafka_cluster_is_taken_over_and_given_back_under_load", takeover::and_return_under_load),
     ("consumers_read_from_the_replica_in_their_rack", cluster::reads_by_rack),

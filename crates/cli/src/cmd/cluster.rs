@@ -1,6 +1,7 @@
 //! `thalweg cluster`.
 
 mod controllers;
+mod describe;
 mod health;
 mod look;
 mod moves;
@@ -9,14 +10,14 @@ use crate::examples::examples;
 use crate::options::{Connection, Format, feature};
 use crate::output::{self, Failure};
 use clap::Subcommand;
-use client::{Admin, ClusterDescription, FeatureLevel, QuorumDescription};
+use client::{Admin, FeatureLevel};
 use metadata::MetadataVersion;
 use moves::Aim;
 use serde_json::{Value, json};
 
 #[derive(Subcommand)]
 pub(crate) enum Cluster {
-    /// Show brokers, controller, quorum and features
+    /// Show nodes, their roles, racks and lag, under-replicated partitions, and features
     #[command(visible_alias = "info", aliases = ["metadata", "status", "show"], after_help = examples!("thalweg cluster describe"))]
     Describe {
         #[command(flatten)]
@@ -197,7 +198,7 @@ pub(crate) async fn run(command: Cluster) -> Result<(), Failure> {
     let format = connection.output;
     let admin = Admin::new(connection.connect().await?);
     match command {
-        Cluster::Describe { .. } => describe(&admin, format).await,
+        Cluster::Describe { .. } => describe::run(&admin, format).await,
         Cluster::Health { .. } => health::run(&admin, format).await,
         Cluster::Drain { broker, execute, .. } => moves::plan(&admin, &Aim::Drain(broker), execute, format).await,
         Cluster::Balance { execute, .. } => moves::plan(&admin, &Aim::Balance, execute, format).await,
@@ -224,76 +225,6 @@ pub(crate) async fn run(command: Cluster) -> Result<(), Failure> {
             }
         }
     }
-}
-
-async fn describe(admin: &Admin, format: Format) -> Result<(), Failure> {
-    let cluster = admin.describe_cluster().await?;
-    let features = admin.features().await?;
-    // A cluster with ZooKeeper, or before Kafka 3.3, has no quorum to describe.
-    let quorum = match admin.describe_quorum().await {
-        Ok(quorum) => Some(quorum),
-        Err(error) if error.is_unsupported() => None,
-        Err(error) => return Err(error.into()),
-    };
-    match format {
-        Format::Json => output::json(&described(&cluster, &features, quorum.as_ref())),
-        Format::Text => print(&cluster, &features, quorum.as_ref()),
-    }
-}
-
-fn described(cluster: &ClusterDescription, features: &[FeatureLevel], quorum: Option<&QuorumDescription>) -> Value {
-    let broker = |(node, fenced): &(client::BrokerNode, bool)| json!({"id": node.id, "host": node.host, "port": node.port, "rack": node.rack, "fenced": fenced});
-    let replica =
-        |replica: &client::QuorumReplica| json!({"node": replica.node_id, "log_end_offset": replica.log_end_offset});
-    let quorum = quorum.map(|quorum| {
-        json!({
-            "leader": quorum.leader_id, "leader_epoch": quorum.leader_epoch, "high_watermark": quorum.high_watermark,
-            "voters": quorum.voters.iter().map(replica).collect::<Vec<_>>(),
-            "observers": quorum.observers.iter().map(replica).collect::<Vec<_>>(),
-        })
-    });
-    json!({
-        "cluster_id": cluster.cluster_id, "controller": cluster.controller_id,
-        "brokers": cluster.brokers.iter().map(broker).collect::<Vec<_>>(),
-        "quorum": quorum,
-        "features": features.iter().map(feature_as_json).collect::<Vec<_>>(),
-    })
-}
-
-fn print(
-    cluster: &ClusterDescription,
-    features: &[FeatureLevel],
-    quorum: Option<&QuorumDescription>,
-) -> Result<(), Failure> {
-    output::line(format_args!("cluster {}, {} brokers", cluster.cluster_id, cluster.brokers.len()))?;
-    let rows: Vec<Vec<String>> = cluster
-        .brokers
-        .iter()
-        .map(|(node, fenced)| {
-            let state = if *fenced { "fenced" } else { "" };
-            vec![node.id.to_string(), node.address(), node.rack.clone().unwrap_or_default(), state.to_owned()]
-        })
-        .collect();
-    output::table(&["BROKER", "ADDRESS", "RACK", "STATE"], &rows)?;
-    if let Some(quorum) = quorum {
-        let ids = |replicas: &[client::QuorumReplica]| {
-            replicas.iter().map(|replica| replica.node_id.to_string()).collect::<Vec<_>>().join(",")
-        };
-        output::line("")?;
-        output::line(format_args!(
-            "metadata quorum: leader {} in epoch {}, high watermark {}, voters {}, observers {}",
-            quorum.leader_id,
-            quorum.leader_epoch,
-            quorum.high_watermark,
-            ids(&quorum.voters),
-            if quorum.observers.is_empty() { "none".to_owned() } else { ids(&quorum.observers) }
-        ))?;
-    }
-    if features.is_empty() {
-        return Ok(());
-    }
-    output::line("")?;
-    output::table(&FEATURE_HEADINGS, &features.iter().map(feature_row).collect::<Vec<_>>())
 }
 
 const FEATURE_HEADINGS: [&str; 3] = ["FEATURE", "FINALIZED", "SUPPORTED"];

@@ -92,13 +92,8 @@ fn lagging(quorum: &QuorumDescription) -> Vec<Fault> {
 fn why(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> Option<(String, String)> {
     let missing: Vec<i32> =
         partition.replicas.iter().copied().filter(|replica| !partition.isr.contains(replica)).collect();
-    let list = |nodes: &[i32]| nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ");
     if partition.leader < 0 {
-        let last = list(&partition.isr);
-        let cure = format!(
-            "start broker {last}; when it is lost, `thalweg cluster elect --topic {topic} --unclean` lets another one lead, and records may be lost"
-        );
-        return Some((format!("has no leader: only {last} has all records, and does not serve them"), cure));
+        return Some(why_leaderless(topic, partition, serving));
     }
     if missing.is_empty() {
         return None;
@@ -114,6 +109,25 @@ fn why(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> O
         cures.push(format!("wait for broker {}", list(&copying)));
     }
     Some((format!("lacks a replica in sync: {}", whys.join(", ")), cures.join(", ")))
+}
+
+fn why_leaderless(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet<i32>) -> (String, String) {
+    // With eligible leader replicas (KIP-966) the ISR is empty by now, and Metadata does not name those.
+    let (why, awaited) = if partition.isr.is_empty() {
+        let gone = partition.replicas.iter().copied().filter(|replica| !serving.contains(replica));
+        ("no replica that serves is known to have all records".to_owned(), gone.collect())
+    } else {
+        (format!("only {} has all records, and does not serve them", list(&partition.isr)), partition.isr.clone())
+    };
+    let elect =
+        format!("`thalweg cluster elect --topic {topic} --unclean` lets another one lead, and records may be lost");
+    let cure =
+        if awaited.is_empty() { elect } else { format!("start broker {}; when it is lost, {elect}", list(&awaited)) };
+    (format!("has no leader: {why}"), cure)
+}
+
+fn list(nodes: &[i32]) -> String {
+    nodes.iter().map(ToString::to_string).collect::<Vec<_>>().join(", ")
 }
 
 #[cfg(test)]
@@ -138,5 +152,9 @@ mod tests {
         assert_eq!(told, "lacks a replica in sync: broker 3 does not serve, broker 2 still copies");
         assert_eq!(cure, "start broker 3, wait for broker 2");
         assert!(why(partition(-1, &[3])).unwrap().0.starts_with("has no leader: only 3"));
+        // With eligible leader replicas the last one leaves the ISR too.
+        let (told, cure) = why(partition(-1, &[])).unwrap();
+        assert_eq!(told, "has no leader: no replica that serves is known to have all records");
+        assert!(cure.starts_with("start broker 3; when"), "{cure}");
     }
 }

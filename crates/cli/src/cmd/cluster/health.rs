@@ -5,8 +5,8 @@ use crate::output::{self, Failure};
 use client::{Admin, Health};
 use serde_json::json;
 
-/// Partitions that are told of one by one, as text.
-const SHOWN_MAX: usize = 50;
+/// Partitions that are told of one by one; only the JSON of `health` has all.
+pub(super) const SHOWN_MAX: usize = 50;
 
 /// Succeeds when every broker serves, every partition has a leader and all of its replicas, and the controllers keep
 /// up.

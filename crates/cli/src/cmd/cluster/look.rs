@@ -115,7 +115,7 @@ pub(super) async fn quorum(admin: &Admin, format: Format) -> Result<(), Failure>
 }
 
 /// Offsets that a replica of the quorum has not got yet.
-fn lag(quorum: &QuorumDescription, replica: &QuorumReplica) -> i64 {
+pub(super) fn lag(quorum: &QuorumDescription, replica: &QuorumReplica) -> i64 {
     let leader = quorum.voters.iter().find(|voter| voter.node_id == quorum.leader_id);
     leader.map_or(0, |leader| (leader.log_end_offset - replica.log_end_offset).max(0))
 }

@@ -1,0 +1,199 @@
+//! `thalweg cluster describe`: nodes, their roles, racks and lag, the partitions that lack replicas, and features.
+//!
+//! A part that the cluster does not have, or keeps from this user, is left out and the rest is shown.
+
+use super::health::SHOWN_MAX;
+use super::{FEATURE_HEADINGS, feature_as_json, feature_row, look};
+use crate::options::Format;
+use crate::output::{self, Failure};
+use base::ErrorCode;
+use client::{Admin, BrokerNode, ClusterDescription, Fault, FeatureLevel, Health, QuorumDescription, QuorumReplica};
+use serde_json::{Value, json};
+use std::collections::BTreeSet;
+
+pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
+    let described = Described {
+        cluster: admin.describe_cluster().await?,
+        features: admin.features().await?,
+        quorum: if_told(admin.describe_quorum().await)?,
+        health: if_told(admin.health().await)?,
+    };
+    match format {
+        Format::Json => output::json(&described.as_json()),
+        Format::Text => described.print(),
+    }
+}
+
+/// A cluster with ZooKeeper, or before Kafka 3.3, has no quorum to describe; others ask for the right to.
+fn if_told<T>(answer: Result<T, client::Error>) -> Result<Option<T>, client::Error> {
+    match answer {
+        Err(error) if error.is_unsupported() => Ok(None),
+        Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Ok(None),
+        answer => answer.map(Some),
+    }
+}
+
+struct Described {
+    cluster: ClusterDescription,
+    features: Vec<FeatureLevel>,
+    quorum: Option<QuorumDescription>,
+    health: Option<Health>,
+}
+
+/// A broker, a member of the metadata quorum, or both.
+struct Node {
+    id: i32,
+    /// `controller` is a voter; `observer` follows the metadata and is neither that nor a broker.
+    roles: Vec<&'static str>,
+    /// For clients; of a node that is no broker, for other controllers.
+    address: Option<String>,
+    rack: Option<String>,
+    /// Offsets of the metadata log that it lacks, where the active controller has heard of it.
+    metadata_lag: Option<i64>,
+    is_fenced: bool,
+    is_active_controller: bool,
+}
+
+impl Described {
+    /// By id.
+    fn nodes(&self) -> Vec<Node> {
+        let brokers = self.cluster.brokers.iter().map(|(node, _)| node.id);
+        let ids: BTreeSet<i32> = brokers.chain(self.members().map(|replica| replica.node_id)).collect();
+        ids.into_iter().map(|id| self.node(id)).collect()
+    }
+
+    /// Those that have the metadata log, voters first.
+    fn members(&self) -> impl Iterator<Item = &QuorumReplica> {
+        self.quorum.iter().flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers))
+    }
+
+    fn node(&self, id: i32) -> Node {
+        let quorum = self.quorum.as_ref();
+        let broker = self.cluster.brokers.iter().find(|(node, _)| node.id == id);
+        let votes = quorum.is_some_and(|quorum| quorum.voters.iter().any(|voter| voter.node_id == id));
+        let heard = self.members().find(|replica| replica.node_id == id && replica.log_end_offset >= 0);
+        let endpoint = quorum.and_then(|quorum| quorum.controllers.get(&id)?.first());
+        let endpoint = endpoint.map(|endpoint| format!("{}:{}", endpoint.host, endpoint.port));
+        Node {
+            id,
+            roles: match (broker.is_some(), votes) {
+                (true, true) => vec!["broker", "controller"],
+                (true, false) => vec!["broker"],
+                (false, true) => vec!["controller"],
+                (false, false) => vec!["observer"],
+            },
+            address: broker.map(|(node, _)| node.address()).or(endpoint),
+            rack: broker.and_then(|(node, _)| node.rack.clone()),
+            metadata_lag: quorum.zip(heard).map(|(quorum, replica)| look::lag(quorum, replica)),
+            is_fenced: broker.is_some_and(|(_, is_fenced)| *is_fenced),
+            is_active_controller: quorum.is_some_and(|quorum| quorum.leader_id == id),
+        }
+    }
+
+    fn as_json(&self) -> Value {
+        let broker = |(node, fenced): &(BrokerNode, bool)| {
+            json!({
+                "id": node.id, "host": node.host, "port": node.port, "rack": node.rack, "fenced": fenced,
+            })
+        };
+        json!({
+            "cluster_id": self.cluster.cluster_id, "controller": self.cluster.controller_id,
+            "brokers": self.cluster.brokers.iter().map(broker).collect::<Vec<_>>(),
+            "quorum": self.quorum.as_ref().map(quorum_as_json),
+            "features": self.features.iter().map(feature_as_json).collect::<Vec<_>>(),
+            "nodes": self.nodes().iter().map(Node::as_json).collect::<Vec<_>>(),
+            "under_replicated": self.health.as_ref().map(under_replicated_as_json),
+        })
+    }
+
+    fn print(&self) -> Result<(), Failure> {
+        output::line(format_args!("cluster {}, {} brokers", self.cluster.cluster_id, self.cluster.brokers.len()))?;
+        let rows: Vec<_> = self.nodes().iter().map(Node::row).collect();
+        output::table(&["NODE", "ROLES", "ADDRESS", "RACK", "METADATA LAG", "STATE"], &rows)?;
+        output::line("")?;
+        self.quorum.iter().try_for_each(print_quorum)?;
+        match &self.health {
+            Some(health) => print_under_replicated(health)?,
+            None => output::line("controllers, lag and under-replicated partitions need Describe on the cluster")?,
+        }
+        if self.features.is_empty() {
+            return Ok(());
+        }
+        output::line("")?;
+        output::table(&FEATURE_HEADINGS, &self.features.iter().map(feature_row).collect::<Vec<_>>())
+    }
+}
+
+impl Node {
+    fn as_json(&self) -> Value {
+        json!({
+            "id": self.id, "roles": self.roles, "address": self.address, "rack": self.rack,
+            "metadata_lag": self.metadata_lag, "fenced": self.is_fenced,
+            "active_controller": self.is_active_controller,
+        })
+    }
+
+    fn row(&self) -> Vec<String> {
+        let states = [self.is_active_controller.then_some("active controller"), self.is_fenced.then_some("fenced")];
+        vec![
+            self.id.to_string(),
+            self.roles.join(","),
+            self.address.clone().unwrap_or_default(),
+            self.rack.clone().unwrap_or_default(),
+            self.metadata_lag.map_or_else(|| "-".to_owned(), |lag| lag.to_string()),
+            states.into_iter().flatten().collect::<Vec<_>>().join(", "),
+        ]
+    }
+}
+
+fn quorum_as_json(quorum: &QuorumDescription) -> Value {
+    let replica = |replica: &QuorumReplica| json!({"node": replica.node_id, "log_end_offset": replica.log_end_offset});
+    json!({
+        "leader": quorum.leader_id, "leader_epoch": quorum.leader_epoch, "high_watermark": quorum.high_watermark,
+        "voters": quorum.voters.iter().map(replica).collect::<Vec<_>>(),
+        "observers": quorum.observers.iter().map(replica).collect::<Vec<_>>(),
+    })
+}
+
+fn print_quorum(quorum: &QuorumDescription) -> Result<(), Failure> {
+    let ids = |replicas: &[QuorumReplica]| {
+        replicas.iter().map(|replica| replica.node_id.to_string()).collect::<Vec<_>>().join(",")
+    };
+    output::line(format_args!(
+        "metadata quorum: leader {} in epoch {}, high watermark {}, voters {}, observers {}",
+        quorum.leader_id,
+        quorum.leader_epoch,
+        quorum.high_watermark,
+        ids(&quorum.voters),
+        if quorum.observers.is_empty() { "none".to_owned() } else { ids(&quorum.observers) }
+    ))
+}
+
+/// The faults of partitions, those without a leader among them. Only these are named `TOPIC-NUMBER`.
+fn under_replicated(health: &Health) -> Vec<&Fault> {
+    let is_partition = |about: &str| about.rsplit_once('-').is_some_and(|(_, number)| number.parse::<u32>().is_ok());
+    health.faults.iter().filter(|fault| is_partition(&fault.about)).collect()
+}
+
+fn under_replicated_as_json(health: &Health) -> Value {
+    let faults = under_replicated(health);
+    let told = |fault: &&Fault| json!({"partition": fault.about, "why": fault.why, "cure": fault.cure});
+    let listed: Vec<_> = faults.iter().take(SHOWN_MAX).map(told).collect();
+    json!({"count": faults.len(), "of": health.partitions, "partitions": listed})
+}
+
+/// Brokers leave out the topics that a user may not describe, so the sentence says how many partitions were seen.
+fn print_under_replicated(health: &Health) -> Result<(), Failure> {
+    let faults = under_replicated(health);
+    output::line(format_args!("under-replicated: {} of {} visible partitions", faults.len(), health.partitions))?;
+    if faults.is_empty() {
+        return Ok(());
+    }
+    let rows: Vec<_> =
+        faults.iter().take(SHOWN_MAX).map(|fault| vec![fault.about.clone(), fault.why.clone()]).collect();
+    output::table(&["PARTITION", "WHY"], &rows)?;
+    match faults.len() - rows.len() {
+        0 => Ok(()),
+        more => output::line(format_args!("and {more} more: `thalweg cluster health --output json` has all")),
+    }
+}
