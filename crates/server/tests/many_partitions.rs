@@ -14,6 +14,7 @@ use parking_lot::{Condvar, Mutex};
 use protocol::ApiKey;
 use protocol::frame::encode_request;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
+use protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::{Encode, Records};
 use record::{BatchBuilder, BatchOptions, NewRecord};
@@ -264,6 +265,7 @@ async fn a_partition_costs_no_more_than_it_did() {
         check("bytes of a partition that 200 characters more in the log dir's path cost", long - short, 2.0);
     }
     many_partitions_are_written_with_few_descriptors();
+    many_partitions_come_and_go_without_holding_up_a_commit();
 }
 
 const PARTITIONS: i32 = 1_000;
@@ -326,4 +328,35 @@ fn many_partitions_are_written_with_few_descriptors() {
     check("files open at once", most as f64, SEGMENTS_OPEN as f64 + 16.0);
     let (node, _connection) = wide.start();
     assert!(node.partitions().iter().all(|view| view.log_end.0 == 1), "all are there after a start");
+}
+
+/// The committer goes on while the publisher has yet to make or to remove a topic's partitions. A deletion used to sync
+/// the log dir once for each of them.
+fn many_partitions_come_and_go_without_holding_up_a_commit() {
+    let wide = Wide::new("wide-deleted", 1 << 20);
+    let (mut node, mut connection) = wide.start();
+    answer(&mut node, &mut connection, &create("narrow", 1));
+    let names = vec!["wide".into()];
+    let delete = DeleteTopicsRequest { topic_names: names, timeout_ms: 60_000, ..DeleteTopicsRequest::default() };
+    let changes = [(create("wide", PARTITIONS), PARTITIONS), (frame(ApiKey::DeleteTopics, 5, &delete), 0)];
+    for (round, (change, partitions_after)) in (1..).zip(changes) {
+        let partitions_before = node.partitions().len();
+        let mut replies = [connection.call(&change), connection.call(&produce("narrow", 1))];
+        let mut is_answered = |at: usize| match &mut replies[at] {
+            Reply::Later(pending) => pending.as_mut().poll(&mut Context::from_waker(Waker::noop())).is_ready(),
+            other => panic!("{other:?}"),
+        };
+        assert!(!is_answered(0) && !is_answered(1), "both wait for a commit");
+        while node.begin_commit(0) {
+            node.sync_commit(0);
+            node.finish_commit(0);
+        }
+        assert!(is_answered(1) && !is_answered(0), "the Produce is answered before the change is published");
+        assert!(node.partitions().iter().any(|view| view.high_watermark.0 == round));
+        assert_eq!(node.partitions().len(), partitions_before, "the committer has left the partitions alone");
+        let syncs = wide.calls.syncs.load(Ordering::Relaxed);
+        assert!(node.publish());
+        check("syncs for all partitions of a change", (wide.calls.syncs.load(Ordering::Relaxed) - syncs) as f64, 4.0);
+        assert_eq!(node.partitions().len(), 1 + partitions_after as usize);
+    }
 }
