@@ -99,6 +99,13 @@ struct Others {
     told: Offset,
 }
 
+impl Others {
+    /// The ISR, and those that the controller may just have admitted to it (R08).
+    fn maximal_isr(&self, left_out: LeftOut) -> impl Iterator<Item = &NodeId> {
+        self.isr.iter().chain(self.wished.iter().flatten().filter(move |_| !left_out.wished_count))
+    }
+}
+
 /// This node's replica.
 #[derive(Clone, Debug)]
 pub struct Replica {
@@ -286,6 +293,14 @@ impl Replica {
     #[must_use]
     pub fn in_sync(&self) -> usize {
         self.others.as_ref().map_or(1, |others| others.isr.len())
+    }
+
+    /// The replicas that the high watermark waits for. None are named where it cannot move, or where there are no
+    /// others: on a follower, with too few in sync, and with a single replica.
+    #[must_use]
+    pub fn maximal_isr(&self) -> Vec<NodeId> {
+        let others = self.others.iter().filter(|_| self.leads() && self.in_sync() >= self.least_in_sync());
+        others.flat_map(|others| others.maximal_isr(self.left_out)).copied().collect()
     }
 
     fn least_in_sync(&self) -> usize {
@@ -484,8 +499,7 @@ impl Replica {
         }
         let mut end = self.own_end();
         if let Some(others) = &self.others {
-            let wished = others.wished.iter().flatten().filter(|_| !self.left_out.wished_count);
-            for node in others.isr.iter().chain(wished).filter(|node| **node != self.node) {
+            for node in others.maximal_isr(self.left_out).filter(|node| **node != self.node) {
                 let known = others.progress.iter().find(|progress| progress.node == *node);
                 end = end.min(known.map_or(Offset::ZERO, |progress| progress.end));
             }

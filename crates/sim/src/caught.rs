@@ -16,8 +16,8 @@ pub fn caught_by(control: Control, mut seeds: Range<u64>, steps: u64) -> Option<
             nodes => Options::cluster(seed, steps, nodes),
         };
         let mut options = Options { control: Some(control), ..options };
-        // Only what an honest node must bear.
-        options.faults.disk_errors = false;
+        // A disk fails only where the control is about that.
+        options.faults.disk_errors = control == Control::SyncRetried;
         options.faults.bit_flips = false;
         let outcome = run(&options);
         outcome.breach.is_some().then_some((seed, outcome))

@@ -19,6 +19,7 @@ pub(crate) use producer::Producer;
 pub(crate) use sharer::{SHARE_GROUP, Sharer};
 pub(crate) use teller::Teller;
 
+use crate::controls::Control;
 use crate::model::Model;
 use base::{ErrorCode, Monotonic, SeededRng, Timestamp};
 use protocol::frame;
@@ -59,12 +60,8 @@ pub(crate) struct Cx<'a> {
     pub(crate) is_cluster: bool,
     /// Topics are tiered.
     pub(crate) is_tiered: bool,
-    /// The product leaves its high watermark out of acks=all (negative control).
-    pub(crate) acks_early: bool,
-    /// Members of the share group release what they believe to have accepted (negative control).
-    pub(crate) gives_again: bool,
-    /// Readers of committed records ask for all (negative control).
-    pub(crate) reads_uncommitted: bool,
+    /// The negative control of the run. Some of them make a client ask for less than it believes.
+    pub(crate) control: Option<Control>,
 }
 
 /// A client.

@@ -28,6 +28,14 @@ pub enum Control {
     TornTailAccepted,
     /// After a crash the producers are what the last snapshot says.
     ProducersNotRebuilt,
+    /// A sync that fails is tried again, and the second one is believed (R25).
+    SyncRetried,
+    /// The batches of idempotent producers carry no producer id, so that nothing tells a retry from a new batch.
+    NotDeduplicated,
+    /// A batch that is sent again has the bytes of its producer's newest one, as from a buffer that was used again.
+    BufferReused,
+    /// An EndTxn that arrives late counts for the producer's present epoch (R34).
+    EndTxnEpochIgnored,
     /// Readers of committed records ask for all.
     UncommittedRead,
     /// Compaction takes the records of aborted transactions for committed ones.
@@ -44,6 +52,8 @@ pub enum Control {
     EpochNotCompared,
     /// A node forgets in a crash whom it has voted for (R15).
     VoteForgotten,
+    /// Any replica may lead when none of ISR and ELR can.
+    ElrIgnored,
     /// A replica on a wiped disk begins empty, although it is the one that is to lead (R47).
     WipedReplicaLeads,
     /// The store of tiered storage confirms objects that it does not keep.
@@ -53,7 +63,7 @@ pub enum Control {
 }
 
 /// The controls that runs with one node catch.
-pub const CONTROLS: [Control; 10] = [
+pub const CONTROLS: [Control; 14] = [
     Control::SyncLeftOut,
     Control::DirectorySyncLeftOut,
     Control::WatermarkFromPageCache,
@@ -61,18 +71,23 @@ pub const CONTROLS: [Control; 10] = [
     Control::IndexTrusted,
     Control::TornTailAccepted,
     Control::ProducersNotRebuilt,
+    Control::SyncRetried,
+    Control::NotDeduplicated,
+    Control::BufferReused,
+    Control::EndTxnEpochIgnored,
     Control::UncommittedRead,
     Control::AbortedCleaned,
     Control::AcceptedGivenAgain,
 ];
 
 /// The controls that only runs with several nodes catch.
-pub const CLUSTER_CONTROLS: [Control; 6] = [
+pub const CLUSTER_CONTROLS: [Control; 7] = [
     Control::WishedIsrIgnored,
     Control::JoinedTooEarly,
     Control::FollowerUnsynced,
     Control::EpochNotCompared,
     Control::VoteForgotten,
+    Control::ElrIgnored,
     Control::WipedReplicaLeads,
 ];
 
@@ -114,6 +129,7 @@ impl Control {
         match self {
             Control::SyncLeftOut => Some(Lie::Sync),
             Control::DirectorySyncLeftOut => Some(Lie::SyncDir),
+            Control::SyncRetried => Some(Lie::Retry),
             _ => None,
         }
     }

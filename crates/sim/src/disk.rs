@@ -12,6 +12,8 @@ pub(crate) enum Lie {
     Sync,
     /// The names in folders are not.
     SyncDir,
+    /// The sync of a file that has failed is tried again.
+    Retry,
 }
 
 /// A disk that lies.
@@ -22,14 +24,18 @@ pub(crate) struct LyingDisk {
 }
 
 #[derive(Debug)]
-struct LyingFile(Arc<dyn DiskFile>);
+struct LyingFile(Arc<dyn DiskFile>, Lie);
 
 impl DiskFileWrapper for LyingFile {
     fn target(&self) -> &dyn DiskFile {
         self.0.as_ref()
     }
     fn sync_data(&self) -> io::Result<()> {
-        Ok(())
+        match self.1 {
+            Lie::Sync => Ok(()),
+            Lie::SyncDir => self.0.sync_data(),
+            Lie::Retry => self.0.sync_data().or_else(|_| self.0.sync_data()),
+        }
     }
 }
 
@@ -38,8 +44,7 @@ impl DiskWrapper for LyingDisk {
         self.disk.as_ref()
     }
     fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
-        let file = self.disk.open(path, mode)?;
-        Ok(if self.lie == Lie::Sync { Arc::new(LyingFile(file)) } else { file })
+        Ok(Arc::new(LyingFile(self.disk.open(path, mode)?, self.lie)))
     }
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
         if self.lie == Lie::SyncDir { Ok(()) } else { self.disk.sync_dir(path) }

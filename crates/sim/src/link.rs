@@ -96,6 +96,11 @@ impl Link {
         self.inbound.push_back(frame);
     }
 
+    /// The frame that arrives next.
+    pub(crate) fn next_frame(&mut self) -> Option<&mut Vec<u8>> {
+        self.inbound.front_mut()
+    }
+
     pub(crate) fn has_frame(&self) -> bool {
         !self.inbound.is_empty() && !self.closed && self.undecided.is_none()
     }

@@ -256,6 +256,9 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
     ] {
         properties.set(name, value);
     }
+    if options.control == Some(Control::ElrIgnored) {
+        properties.set("unclean.leader.election.enable", "true");
+    }
     if options.tiers {
         for (name, value) in [
             ("remote.log.storage.system.enable", "true".to_owned()),

@@ -2,6 +2,7 @@
 //! it keeps the consequences, and the first observation that contradicts them is the run's finding.
 
 mod branches;
+mod candidates;
 mod groups;
 mod jumps;
 mod ledger;
@@ -14,6 +15,7 @@ mod transcript;
 pub use branches::{BRANCHES, Branch, Reached};
 
 pub(crate) use branches::Branches;
+pub(crate) use candidates::Candidates;
 pub(crate) use groups::{Groups, Handle};
 pub(crate) use jumps::Jumps;
 pub(crate) use ledger::{Entry, Ledger};
@@ -23,7 +25,7 @@ pub(crate) use shares::{Asked, LOCK_MS, Shares};
 pub(crate) use topics::{Change, Topic, Topics};
 
 use base::Uuid;
-use server::PartitionView;
+use server::{PartitionView, SteppedNode};
 use std::collections::BTreeMap;
 
 /// A partition: topic id and index.
@@ -40,6 +42,7 @@ pub(crate) struct Model {
     pub(crate) ledger: Ledger,
     pub(crate) shares: Shares,
     pub(crate) replicas: Replicas,
+    candidates: Candidates,
     /// With several nodes: the situations that came about.
     pub(crate) branches: Branches,
     next_value: u64,
@@ -295,6 +298,29 @@ impl Model {
         }
         (self.seen.controllers, self.seen.leaders) = self.replicas.elections();
         self.seen.reached = self.branches.reached;
+    }
+
+    /// Checks a node's replicas against the newest metadata, after a step.
+    pub(crate) fn look_at_candidate(
+        &mut self,
+        at: usize,
+        node: &SteppedNode,
+        views: &[PartitionView],
+        was_wiped: bool,
+    ) {
+        let found = self.candidates.look_at_metadata(at, &node.metadata(), node.quorum().high_watermark);
+        self.check(found);
+        for view in views.iter().filter(|view| !view.is_offline) {
+            let found = self.candidates.look_at_replica(at, view, was_wiped);
+            self.check(found.map_err(|what| format!("{}: {what}", view.partition)));
+        }
+    }
+
+    /// Checks that confirmed records are on enough disks, after all nodes were looked at.
+    pub(crate) fn look_at_confirmed(&mut self) {
+        let mut logs = self.logs.iter();
+        let found = logs.try_for_each(|(key, log)| self.candidates.look_at_confirmed(*key, log.confirmed_end()));
+        self.check(found);
     }
 
     /// Checks that the share group has left out no record of a partition before `end`.

@@ -5,6 +5,7 @@ mod books;
 mod cluster;
 mod ending;
 mod faults;
+mod late;
 mod logs;
 mod shares;
 mod tiers;
@@ -284,6 +285,9 @@ impl World {
                 self.look_at(at);
             }
         }
+        if self.is_cluster() {
+            self.model.look_at_confirmed();
+        }
     }
 
     fn look_at(&mut self, at: usize) {
@@ -294,6 +298,7 @@ impl World {
             1 => self.model.look_inside(&views),
             _ => {
                 self.model.look_at_replicas(at, &views, &node.quorum());
+                self.model.look_at_candidate(at, node, &views, machine.was_wiped);
                 self.model.branches.look_at_metadata(at, node.metadata());
             }
         }

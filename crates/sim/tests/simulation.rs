@@ -82,6 +82,15 @@ fn everything_that_must_hold_holds_among_three_nodes() {
     assert_eq!(never.collect::<Vec<_>>(), [], "a situation in which others have lost records does not come about");
 }
 
+#[test]
+fn everything_that_must_hold_holds_among_four_and_five_nodes() {
+    for (seed, nodes) in [(0, 4), (2, 4), (1, 5), (5, 5)] {
+        let outcome = run(&Options::cluster(seed, CLUSTER_STEPS, nodes));
+        assert_eq!(outcome.breach, None, "{}\nreplay: cargo xtask sim --nodes {nodes} --seed {seed}", outcome.trace);
+        assert!(outcome.seen.confirmed > 0, "{:?}", outcome.seen);
+    }
+}
+
 /// In the first run a log dir failed while a partition was made in it, and the node made a second folder in another
 /// one. In the second, retention went on while the end of the run read a partition.
 #[test]
@@ -121,13 +130,16 @@ fn a_node_without_any_one_of_its_safety_measures_is_found_out() {
     }
 }
 
-/// Found out by nearly every third seed. The other controls of a cluster take hundreds of seeds each, and any change of
-/// the product moves those: `cargo xtask sim --nodes 3 --controls --seeds 3000 --steps 2500` runs them.
+/// Controls of a cluster that take tens or hundreds of seeds, which any change of the product moves.
+/// `cargo xtask sim --nodes 3 --controls --seeds 3000` runs them too.
+const SLOW_CONTROLS: [Control; 3] = [Control::JoinedTooEarly, Control::VoteForgotten, Control::WipedReplicaLeads];
+
 #[test]
-fn a_cluster_whose_followers_compare_no_epochs_is_found_out() {
-    assert!(CLUSTER_CONTROLS.contains(&Control::EpochNotCompared));
-    let caught = caught_by(Control::EpochNotCompared, 0..CONTROL_SEEDS, CLUSTER_STEPS);
-    assert!(caught.is_some(), "it was not caught within {CONTROL_SEEDS} seeds");
+fn a_cluster_without_one_of_its_safety_measures_is_found_out() {
+    for control in CLUSTER_CONTROLS.into_iter().filter(|control| !SLOW_CONTROLS.contains(control)) {
+        let caught = caught_by(control, 0..CONTROL_SEEDS, CLUSTER_STEPS);
+        assert!(caught.is_some(), "{control:?} was not caught within {CONTROL_SEEDS} seeds");
+    }
 }
 
 /// The store refuses, dawdles and forgets its answers. A day later it has what is needed and nothing else.

@@ -2,6 +2,7 @@
 
 use super::teller::NUMBER;
 use super::{Client, Cx, Wire, decode, is_elsewhere, plain_fetch};
+use crate::controls::Control;
 use crate::model::{Entry, Key};
 use base::{ErrorCode, Monotonic, SeededRng};
 use protocol::messages::fetch_request::FetchRequest;
@@ -106,7 +107,7 @@ impl Client for Auditor {
         }
         self.rests_until = cx.now.plus_millis(self.rng.below(30) as i64);
         let Some((topic_id, _)) = cx.model.ledger.topic else { return };
-        let isolation_level = i8::from(!cx.reads_uncommitted);
+        let isolation_level = i8::from(cx.control != Some(Control::UncommittedRead));
         let key = (topic_id, self.partition);
         let epoch = cx.model.leader_epoch(key);
         let request = FetchRequest { isolation_level, ..committed_fetch(key, epoch, self.position) };

@@ -2,6 +2,7 @@
 //! sequence numbers, until they are confirmed, as Kafka's clients do; without, it sends each batch once.
 
 use super::{Client, Cx, STATIC_TOPICS, Wire, decode, pick};
+use crate::controls::Control;
 use crate::model::Key;
 use crate::options::Options;
 use base::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng};
@@ -99,9 +100,10 @@ impl Producer {
         let (topic, key) = pick(&mut self.rng, &all)?.clone();
         let count = 1 + self.rng.below(4) as usize;
         let values: Vec<u64> = (0..count).map(|_| cx.model.next_value()).collect();
-        let (id, epoch) = self.id.unwrap_or((-1, -1));
+        let named = self.id.filter(|_| cx.control != Some(Control::NotDeduplicated));
+        let (id, epoch) = named.unwrap_or((-1, -1));
         let sequence = self.sequences.entry(key).or_insert(0);
-        let base_sequence = if self.idempotent { *sequence } else { -1 };
+        let base_sequence = if named.is_some() { *sequence } else { -1 };
         *sequence += i32::try_from(count).unwrap_or(1);
         let codec = if self.rng.below(4) == 0 { Codec::Lz4 } else { Codec::None };
         let mut builder = BatchBuilder::new(BatchOptions {
@@ -133,11 +135,14 @@ impl Producer {
         })
     }
 
-    fn send(&mut self, cx: &mut Cx<'_>, batch: Batch) {
+    fn send(&mut self, cx: &mut Cx<'_>, mut batch: Batch) {
+        if cx.control == Some(Control::BufferReused) {
+            batch.bytes = self.again.back().map_or(batch.bytes, |newest| newest.bytes.clone());
+        }
         if batch.is_retry {
             cx.model.seen.retried += 1;
         }
-        let acks = if cx.acks_early && batch.acks == -1 { 1 } else { batch.acks };
+        let acks = if cx.control == Some(Control::AckBeforeCommit) && batch.acks == -1 { 1 } else { batch.acks };
         let request = ProduceRequest {
             transactional_id: None,
             acks,

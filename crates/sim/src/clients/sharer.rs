@@ -1,6 +1,7 @@
 //! A member of a share group: takes records, and accepts, releases or rejects them.
 
 use super::{Client, Cx, STATIC_TOPICS, Wire, decode, is_elsewhere, pick, read};
+use crate::controls::Control;
 use crate::model::{Asked, Key};
 use base::{ErrorCode, Monotonic, SeededRng, Uuid};
 use protocol::messages::share_acknowledge_request::{self as acknowledge, ShareAcknowledgeRequest};
@@ -212,7 +213,7 @@ impl Sharer {
         let batch = acknowledge::AcknowledgementBatch {
             first_offset: first,
             last_offset: middle,
-            acknowledge_types: vec![if cx.gives_again { RELEASE } else { said }],
+            acknowledge_types: vec![if cx.control == Some(Control::AcceptedGivenAgain) { RELEASE } else { said }],
             ..Default::default()
         };
         let partition = acknowledge::AcknowledgePartition {

@@ -150,11 +150,14 @@ impl Teller {
             ..EndTxnRequest::default()
         };
         self.wire.send(cx, 5, &request, Sent::End);
+        // Now and then it does not wait for the answer, and asks again on another connection.
+        cx.disconnect |= self.rng.below(4) == 0;
     }
 
     /// The next request of the open transaction.
     fn go_on(&mut self, cx: &mut Cx<'_>, mut current: Current) {
         let Some((topic_id, partitions)) = cx.model.ledger.topic else { return };
+        cx.model.ledger.epochs.insert(self.id.clone(), self.producer.map_or(-1, |(_, epoch)| epoch));
         if let Some(committed) = current.commits {
             self.end(cx, current.number, committed);
         } else if current.left == 0 || cx.is_ending {

@@ -41,6 +41,8 @@ pub(crate) struct Entry {
 pub(crate) struct Ledger {
     /// Its id and its partitions, once it is made.
     pub(crate) topic: Option<(Uuid, i32)>,
+    /// The epoch of each transactional id in its last request.
+    pub(crate) epochs: BTreeMap<String, i16>,
     fates: BTreeMap<u64, Fate>,
     written: BTreeMap<u64, Written>,
     /// Transactions that readers of committed records have seen something of.

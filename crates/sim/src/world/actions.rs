@@ -2,7 +2,6 @@
 
 use super::{ORPHANS_MAX, World};
 use crate::clients::{Client, Cx, MOVER};
-use crate::controls::Control;
 use crate::link::Link;
 use crate::machine::Stage;
 use crate::peers::Hop;
@@ -240,9 +239,7 @@ impl World {
             is_troubled: self.machines.iter().any(|machine| machine.disk.faults_struck() > 0),
             is_cluster: self.machines.len() > 1,
             is_tiered: self.store.is_some(),
-            acks_early: self.options.control == Some(Control::AckBeforeCommit),
-            gives_again: self.options.control == Some(Control::AcceptedGivenAgain),
-            reads_uncommitted: self.options.control == Some(Control::UncommittedRead),
+            control: self.options.control,
         };
         does(self.clients[client].as_mut(), &mut cx);
         let disconnect = cx.disconnect;
@@ -255,10 +252,10 @@ impl World {
                 is_lost = !self.send(client, frame, is_answered);
             }
         }
-        if disconnect {
-            self.disconnect(client);
-        } else if is_lost {
+        if is_lost {
             self.give_up(client);
+        } else if disconnect {
+            self.disconnect(client);
         }
     }
 
@@ -307,17 +304,6 @@ impl World {
             if self.orphans.len() < ORPHANS_MAX && link.has_frame() {
                 self.orphans.push((at, link));
             }
-        }
-    }
-
-    /// A frame arrives that its client has given up on (KAFKA-17754, KAFKA-14402), or such a connection ends.
-    fn late(&mut self, at: usize) {
-        self.trace.note("late", [at as i64, 0, 0, 0]);
-        let (_, link) = &mut self.orphans[at];
-        if link.has_frame() && self.network.below(8) != 0 {
-            link.deliver(&mut self.trace);
-        } else {
-            self.orphans.swap_remove(at);
         }
     }
 }

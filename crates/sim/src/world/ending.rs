@@ -229,10 +229,13 @@ impl World {
     async fn inspect(&mut self) {
         let topics: Vec<(String, base::Uuid, i32)> =
             self.model.topics.iter().map(|(name, topic)| (name.to_owned(), topic.id, topic.partitions)).collect();
-        for (_, id, partitions) in &topics {
+        for (name, id, partitions) in &topics {
             for index in 0..*partitions {
                 if !self.model.log((*id, index)).is_doomed {
                     self.inspect_partition((*id, index)).await;
+                    if self.is_cluster() {
+                        self.model.check(self.match_logs(&format!("{name}-{index}")));
+                    }
                 }
             }
         }

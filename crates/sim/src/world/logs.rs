@@ -1,12 +1,33 @@
-//! The batches of a partition as each machine's disk has them: they tell why a run fails.
+//! The batches of a partition as each machine's disk has them: they must match, and they tell why a run fails.
 
 use super::World;
 use record::Batches;
+use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 use storage::Disk;
 
 impl World {
+    /// Checks that all replicas of a partition have the same bytes for each batch that they have (I5).
+    pub(super) fn match_logs(&self, partition: &str) -> Result<(), String> {
+        let mut known = BTreeMap::new();
+        for (at, machine) in self.machines.iter().enumerate() {
+            for folder in ["/d1", "/d2"].map(|dir| Path::new(dir).join(partition)) {
+                // A folder that is not there has no segments.
+                for entry in machine.disk.list(&folder).into_iter().flatten().filter(|one| one.name.ends_with(".log")) {
+                    let bytes = machine.disk.read(&folder.join(&entry.name)).map_err(|error| error.to_string())?;
+                    for batch in Batches::new(&bytes.unwrap_or_default()).map_while(Result::ok) {
+                        let offset = batch.header.base_offset;
+                        if known.entry(offset).or_insert_with(|| batch.bytes().to_vec()) != batch.bytes() {
+                            return Err(format!("I5: node {} has another batch at {offset} of {partition}", at + 1));
+                        }
+                    }
+                }
+            }
+        }
+        Ok(())
+    }
+
     /// The batches as text, a line each, by machine and segment.
     pub(super) fn logs_of(&self, partition: &str) -> String {
         let mut text = String::new();

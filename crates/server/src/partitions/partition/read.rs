@@ -181,6 +181,12 @@ pub struct PartitionView {
     pub leads: bool,
     /// The newest epoch of a leader that this node knows.
     pub leader_epoch: LeaderEpoch,
+    /// The newest change of its leader or ISR that this node knows.
+    pub partition_epoch: i32,
+    /// The end of the records that a commit has made durable.
+    pub durable_end: Offset,
+    /// See [`replication::Replica::maximal_isr`].
+    pub maximal_isr: Vec<NodeId>,
 }
 
 impl Partition {
@@ -198,6 +204,9 @@ impl Partition {
             is_offline: state.log.offline().is_some(),
             leads: state.replica.leads(),
             leader_epoch: state.replica.leader().1,
+            partition_epoch: state.replica.partition_epoch(),
+            durable_end: state.replica.durable_end(),
+            maximal_isr: state.replica.maximal_isr(),
         }
     }
 

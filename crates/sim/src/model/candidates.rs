@@ -1,0 +1,112 @@
+//! The invariants that tie the metadata to the replicas. Each node that may be elected has all that was confirmed (I1,
+//! I3), a leader waits for all of them (I4), and confirmed records are on two disks (I10). All nodes fold the metadata
+//! log to the same state (I7), in which ISR and ELR fit together (I8).
+
+use super::Key;
+use base::{NodeId, Offset};
+use metadata::{MetadataImage, PartitionRegistration};
+use server::PartitionView;
+use std::collections::{BTreeMap, VecDeque};
+use std::sync::Arc;
+
+/// `min.insync.replicas` of every topic of a cluster.
+const IN_SYNC_MIN: usize = 2;
+
+#[derive(Debug, Default)]
+pub(crate) struct Candidates {
+    /// The first image that any node has published at each offset of the metadata log.
+    images: BTreeMap<Offset, Arc<MetadataImage>>,
+    /// The image that each machine has had last.
+    last: BTreeMap<usize, Arc<MetadataImage>>,
+    /// The highest high watermark of the metadata log on any node.
+    committed: Offset,
+    partitions: BTreeMap<Key, Promised>,
+}
+
+/// The confirmed records of one partition.
+#[derive(Debug, Default)]
+struct Promised {
+    /// The candidates of the newest image have to have the records before this offset.
+    end: i64,
+    /// Later ends, each with the end of the committed metadata at its time. An older image may name a node that had
+    /// left the ISR by then.
+    waiting: VecDeque<(Offset, i64)>,
+    /// The most that each machine has had on its disk.
+    durable: BTreeMap<usize, Offset>,
+    /// Whether it has had a single replica at some time.
+    was_alone: bool,
+}
+
+impl Candidates {
+    /// A node shows this image, and knows the metadata log to be committed up to `committed`.
+    pub(crate) fn look_at_metadata(
+        &mut self,
+        at: usize,
+        image: &Arc<MetadataImage>,
+        committed: Offset,
+    ) -> Result<(), String> {
+        self.committed = self.committed.max(committed);
+        if self.last.insert(at, Arc::clone(image)).is_some_and(|last| Arc::ptr_eq(&last, image)) {
+            return Ok(());
+        }
+        let offset = image.provenance().offset;
+        let first = self.images.entry(offset).or_insert_with(|| Arc::clone(image));
+        if first.topics() != image.topics() || !first.brokers().eq(image.brokers()) {
+            return Err(format!("I7: node {} has other metadata at offset {offset} than another had", at + 1));
+        }
+        for topic in image.topics().iter() {
+            for (index, partition) in topic.partitions_from(0) {
+                self.partitions.entry((topic.id(), index)).or_default().was_alone |= partition.replicas.len() == 1;
+                if !has_sound_elr(partition) {
+                    return Err(format!("I8: ISR and ELR of {}-{index} do not fit: {partition:?}", topic.name()));
+                }
+            }
+        }
+        Ok(())
+    }
+
+    /// A replica is as `view` says. An empty disk may have taken the place of its machine's if `was_wiped`.
+    pub(crate) fn look_at_replica(&mut self, at: usize, view: &PartitionView, was_wiped: bool) -> Result<(), String> {
+        let key = (view.topic_id, view.partition.partition.0);
+        let promised = self.partitions.entry(key).or_default();
+        let durable = promised.durable.entry(at).or_default();
+        *durable = view.durable_end.max(*durable);
+        let newest = self.images.last_key_value().and_then(|(_, image)| image.topics().by_id(key.0)?.partition(key.1));
+        let Some(newest) = newest else { return Ok(()) };
+        let mut candidates = newest.isr.iter().chain(&newest.elr);
+        let is_candidate = candidates.clone().any(|node| *node == NodeId(at as i32 + 1));
+        if is_candidate && !was_wiped && view.log_end.0 < promised.end {
+            let (end, confirmed) = (view.log_end, promised.end);
+            return Err(format!("I3: node {} ends at {end}, {confirmed} is confirmed, and {newest:?}", at + 1));
+        }
+        let may_commit = !view.maximal_isr.is_empty() && view.leader_epoch == newest.leader_epoch;
+        let is_no_older = newest.partition_epoch >= view.partition_epoch;
+        if may_commit && is_no_older && !candidates.all(|node| view.maximal_isr.contains(node)) {
+            return Err(format!("I4: the leader waits for {:?}, and {newest:?}", view.maximal_isr));
+        }
+        Ok(())
+    }
+
+    /// The records of a partition are confirmed up to `end`. All nodes have been looked at since.
+    pub(crate) fn look_at_confirmed(&mut self, key: Key, end: i64) -> Result<(), String> {
+        let promised = self.partitions.entry(key).or_default();
+        if end > promised.waiting.back().map_or(promised.end, |(_, last)| *last) {
+            promised.waiting.push_back((self.committed, end));
+            let disks = promised.durable.values().filter(|durable| durable.0 >= end).count();
+            if disks < if promised.was_alone { 1 } else { IN_SYNC_MIN } {
+                return Err(format!("I10: {key:?} is confirmed up to {end}, and that is on {disks} disks"));
+            }
+        }
+        let published = self.images.last_key_value().map_or(Offset::ZERO, |(offset, _)| offset.plus(1));
+        while let Some((_, end)) = promised.waiting.pop_front_if(|(committed, _)| *committed <= published) {
+            promised.end = end;
+        }
+        Ok(())
+    }
+}
+
+/// No replica is in both ISR and ELR, and the ELR is empty while enough are in sync.
+fn has_sound_elr(partition: &PartitionRegistration) -> bool {
+    let has_enough = partition.isr.len() >= IN_SYNC_MIN.min(partition.replicas.len());
+    partition.elr.iter().all(|node| !has_enough && !partition.isr.contains(node))
+}
