@@ -177,6 +177,10 @@ impl<'a> Cluster<'a> {
     pub fn await_equal_logs(&self, topic: &str, partition: i32) -> Result<usize, Fault> {
         let folder = format!("{topic}-{partition}");
         let equal = || {
+            // A node makes the folder when it hears of the topic.
+            if !self.members.iter().all(|member| member.plan.data.join(&folder).is_dir()) {
+                return Ok(None);
+            }
             let logs = self.members.iter().map(|member| batches_in(&member.plan.data.join(&folder)));
             let logs = logs.collect::<Result<Vec<_>, Fault>>()?;
             Ok(logs.iter().all(|log| *log == logs[0]).then_some(logs[0].len()))
