@@ -84,10 +84,19 @@ fn everything_that_must_hold_holds_among_three_nodes() {
 
 #[test]
 fn everything_that_must_hold_holds_among_four_and_five_nodes() {
-    for (seed, nodes) in [(0, 4), (2, 4), (1, 5), (5, 5)] {
-        let outcome = run(&Options::cluster(seed, CLUSTER_STEPS, nodes));
-        assert_eq!(outcome.breach, None, "{}\nreplay: cargo xtask sim --nodes {nodes} --seed {seed}", outcome.trace);
-        assert!(outcome.seen.confirmed > 0, "{:?}", outcome.seen);
+    for (nodes, seeds) in [(4, [0, 2]), (5, [1, 5])] {
+        let mut seen = Seen::default();
+        for seed in seeds {
+            let outcome = run(&Options::cluster(seed, CLUSTER_STEPS, nodes));
+            assert_eq!(
+                outcome.breach, None,
+                "{}\nreplay: cargo xtask sim --nodes {nodes} --seed {seed}",
+                outcome.trace
+            );
+            seen.add(&outcome.seen);
+        }
+        // A single run may have so many faults that nothing is confirmed in it.
+        assert!(seen.confirmed > 0, "{nodes} nodes: {seen:?}");
     }
 }
 
