@@ -1,6 +1,7 @@
 //! Three nodes of one cluster, each a process of its own, and a reader of committed records that outlives each of them.
 
 use crate::committed::committed;
+use crate::volume::Cut::{JournalKept, JournalLost};
 use crate::volume::{self, Volume};
 use crate::wire::connection::{Connection, Request};
 use crate::wire::messages;
@@ -32,6 +33,16 @@ pub enum Blow {
     /// The power of all nodes is cut at once.
     Outage(volume::Cut),
 }
+
+/// Power cuts, in turn: five of one node, and one of all.
+pub const POWER_CUTS: [Blow; 6] = [
+    Blow::PowerCut(JournalLost),
+    Blow::Outage(JournalLost),
+    Blow::PowerCut(JournalKept),
+    Blow::PowerCut(JournalLost),
+    Blow::PowerCut(JournalKept),
+    Blow::PowerCut(JournalLost),
+];
 
 /// The part of a computer that each node has for itself.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,9 +7,8 @@
 //! miss any money.
 
 use crate::Options;
-use crate::cluster::{Blow, Cluster, Own, Reader};
+use crate::cluster::{Blow, Cluster, Own, POWER_CUTS, Reader};
 use crate::rng::Rng;
-use crate::volume::Cut::{JournalKept, JournalLost};
 use crate::wire::messages;
 use conformance::fault::{During, Fault, ensure, fail};
 use conformance::network::Cut;
@@ -49,15 +48,6 @@ const BLOWS: [Blow; 5] = [Blow::Cut(Cut::Whole), Blow::Cut(Cut::Deaf), Blow::Pau
 const AWAY: [Victim; 3] = [Victim::Leader, Victim::TransactionCoordinator, Victim::GroupCoordinator];
 /// Those of a run of the whole suite. A client may take a minute to give up a node that is silent.
 const CUTS: u32 = 1;
-/// Power cuts, in turn: five of one node, and one of all.
-const POWER_CUTS: [Blow; 6] = [
-    Blow::PowerCut(JournalLost),
-    Blow::Outage(JournalLost),
-    Blow::PowerCut(JournalKept),
-    Blow::PowerCut(JournalLost),
-    Blow::PowerCut(JournalKept),
-    Blow::PowerCut(JournalLost),
-];
 
 /// R37, I13.
 pub(super) fn whatever_is_killed(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {

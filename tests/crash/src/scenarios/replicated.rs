@@ -4,10 +4,10 @@
 //! the whole log is read.
 
 use crate::Options;
-use crate::cluster::{Blow, Cluster, Own};
+use crate::cluster::{Blow, Cluster, Own, POWER_CUTS};
 use crate::load::{At, Cast, Load, TOPIC, read_log};
 use crate::rng::Rng;
-use crate::volume::Cut::{JournalKept, JournalLost};
+use crate::volume::Cut::JournalLost;
 use conformance::fault::{During, Fault, ensure};
 use conformance::network::Cut;
 use conformance::process::{CLIENT_DEADLINE, now, until};
@@ -20,15 +20,6 @@ const BLOWS_OF_A_LIFE: usize = 6;
 /// Records that are acked before the rig goes on: at least the first number, and up to the second more.
 const RECORDS: (u64, u64) = (200, 2_000);
 const LINKS: [Blow; 4] = [Blow::Cut(Cut::Whole), Blow::Cut(Cut::Deaf), Blow::Cut(Cut::Mute), Blow::Pause];
-/// Of all nodes once, then of one node five times.
-const POWER_CUTS: [Blow; 6] = [
-    Blow::Outage(JournalLost),
-    Blow::PowerCut(JournalLost),
-    Blow::PowerCut(JournalKept),
-    Blow::PowerCut(JournalLost),
-    Blow::PowerCut(JournalKept),
-    Blow::PowerCut(JournalLost),
-];
 
 /// I1, I5, I6, I12.
 pub(super) fn kills(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
