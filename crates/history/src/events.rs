@@ -1,4 +1,4 @@
-//! The events of a run, as the rig saw them: the checker knows nothing else.
+//! The events of a run, as its clients saw them: the checker knows nothing else.
 //!
 //! Times are ticks of one counter, taken right before a request is sent and right after its answer was read. An
 //! operation whose answer never came has an outcome that is unknown, which is not the same as one that was refused.

@@ -1,4 +1,4 @@
-//! A history is a list of what clients sent and were told. The checker finds lost, doubled and misplaced records in it.
+//! A history lists clients' requests and their answers. The checker finds lost, doubled and misplaced records in it.
 //!
 //! The crash rig and the simulator both write histories. This crate imports nothing of the product, so that a fault of
 //! the product cannot hide itself.

@@ -330,8 +330,8 @@ fn many_partitions_are_written_with_few_descriptors() {
     assert!(node.partitions().iter().all(|view| view.log_end.0 == 1), "all are there after a start");
 }
 
-/// The committer goes on while the publisher has yet to make or to remove a topic's partitions. A deletion used to sync
-/// the log dir once for each of them.
+/// The committer goes on while the publisher has yet to make or to remove a topic's partitions. A deletion used to
+/// sync the log dir once for each of them.
 fn many_partitions_come_and_go_without_holding_up_a_commit() {
     let wide = Wide::new("wide-deleted", 1 << 20);
     let (mut node, mut connection) = wide.start();

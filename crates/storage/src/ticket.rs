@@ -66,7 +66,7 @@ pub struct SyncTicket {
     pub up_to: Offset,
     /// How often the log had been cut by then.
     pub cuts: u64,
-    /// How often any log of its log dir had been, as the write-ahead file counts.
+    /// The number of cuts of all logs in its log dir by then. The write-ahead file refuses a ticket with an older one.
     pub dir_cuts: u64,
     /// Under which key the bytes may stand in the write-ahead file; `None` for a log that is always synced itself.
     pub key: Option<WriteAheadKey>,

@@ -257,7 +257,7 @@ impl WriteAhead {
     }
 
     fn append_to(&self, inner: &mut Inner, tickets: &[SyncTicket]) -> Result<bool, DiskError> {
-        // The bytes that such a ticket names may be others by now, or old ones that must not follow the cut's note.
+        // A ticket from before a cut may name bytes that were cut off or replaced. Replay must not put those back.
         if tickets.iter().any(|ticket| ticket.key.is_some() && ticket.dir_cuts != self.cuts()) {
             return Ok(false);
         }

@@ -431,7 +431,7 @@ impl Copier {
     }
 }
 
-/// How long the throttle of followers holds a partition back before it is asked again; `None` when it is not for it.
+/// How long a throttled partition has to pause, at most [`THROTTLED_MAX`]; `None` when it is not throttled.
 fn throttled(broker: &Broker, partition: &Partition) -> Option<Duration> {
     let (image, now) = (broker.quorum.borrowed_image(), broker.clock.monotonic());
     let wait = broker.replicas.throttle.wait(Side::Follower, &image, &partition.tp, broker.node_id, now)?;

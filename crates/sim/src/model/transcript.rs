@@ -12,7 +12,7 @@ const PARTITION: i32 = 0;
 pub(super) enum Source {
     /// An idempotent producer, with the id that it had then.
     Producer(usize, i64),
-    /// One record of a producer without idempotence, whose requests may overtake each other.
+    /// A record of a producer without idempotence. Such a producer has no order to keep.
     Record(u64),
 }
 
@@ -63,7 +63,7 @@ impl Transcript {
         records.iter().map(|(offset, value)| Run { offset: *offset, first: name(value), count: 1 }).collect()
     }
 
-    /// The whole log was read, and the history ends. Returns the number of its confirmed records, or its first anomaly.
+    /// Ends the history with a read of the whole log. Returns the number of confirmed records, or the first anomaly.
     pub(super) fn judge(mut self, start: i64, records: &[(i64, u64)]) -> Result<u64, String> {
         let (span, runs) = (self.since(self.now()), self.runs(records));
         let end = records.last().map_or(start, |(offset, _)| offset + 1);

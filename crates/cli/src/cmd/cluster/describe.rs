@@ -62,7 +62,7 @@ impl Described {
         ids.into_iter().map(|id| self.node(id)).collect()
     }
 
-    /// Those that have the metadata log, voters first.
+    /// The quorum's voters, and then its observers.
     fn members(&self) -> impl Iterator<Item = &QuorumReplica> {
         self.quorum.iter().flat_map(|quorum| quorum.voters.iter().chain(&quorum.observers))
     }
