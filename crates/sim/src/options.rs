@@ -59,7 +59,7 @@ pub struct Options {
     pub streams: bool,
     /// A safety measure that is left out, for a negative control.
     pub control: Option<Control>,
-    /// A partition whose logs are shown in the end, such as `alpha-0`.
+    /// A partition whose replicas and logs are shown in the end, such as `alpha-0`.
     pub logs: Option<String>,
 }
 

@@ -56,7 +56,7 @@ pub struct Outcome {
     pub breach: Option<String>,
     /// The last events.
     pub trace: String,
-    /// The batches of the partition that the options name, on each machine.
+    /// How the replicas of the partition that the options name have changed, and their batches.
     pub logs: String,
     /// Counts of events in the run.
     pub seen: Seen,
@@ -73,6 +73,7 @@ struct World {
     application: Option<Application>,
     model: Model,
     trace: Trace,
+    changes: logs::Changes,
     scheduler: SeededRng,
     time: SeededRng,
     network: SeededRng,
@@ -130,10 +131,9 @@ pub fn run(options: &Options) -> Outcome {
         hash: world.trace.hash(),
         breach: world.model.breached().map(str::to_owned),
         trace: world.trace.text(),
-        logs: options
-            .logs
-            .as_deref()
-            .map_or_else(String::new, |partition| world.model.branches.quorum_told() + &world.logs_of(partition)),
+        logs: options.logs.as_deref().map_or_else(String::new, |partition| {
+            world.model.branches.quorum_told() + &world.changes.text + &world.logs_of(partition)
+        }),
         seen: world.model.seen,
     };
     // Futures hold timers, which have to go within the runtime.
@@ -193,6 +193,7 @@ impl World {
             clock,
             model: Model::new(options.nodes),
             trace: Trace::new(),
+            changes: logs::Changes::default(),
             scheduler: generator(options.seed, Subject::Scheduler),
             time: generator(options.seed, Subject::Clock),
             network: generator(options.seed, Subject::Network),
@@ -294,6 +295,9 @@ impl World {
         let machine = &self.machines[at];
         let Some(node) = &machine.node else { return };
         let views = node.partitions();
+        if let Some(named) = &self.options.logs {
+            self.changes.look(named, self.trace.steps(), at, &views);
+        }
         match self.machines.len() {
             1 => self.model.look_inside(&views),
             _ => {

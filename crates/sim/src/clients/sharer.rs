@@ -42,6 +42,8 @@ pub(crate) struct Sharer {
     session: Option<(Key, i32)>,
     /// Records that it has yet to say something of.
     holds: Vec<(i64, i64)>,
+    /// The partition's leader epoch when it asked for them.
+    held_in: i32,
     rests_until: Monotonic,
     /// At the end: the partitions in which nothing is left.
     empty: Vec<Key>,
@@ -62,6 +64,7 @@ impl Sharer {
             assigned: Vec::new(),
             session: None,
             holds: Vec::new(),
+            held_in: -1,
             rests_until: Monotonic(0),
             empty: Vec::new(),
             lacks: None,
@@ -183,6 +186,7 @@ impl Sharer {
             cx.model.check(given.map_err(|what| format!("share group, {key:?}: {what}")));
             cx.model.seen.shared += (last - first + 1).unsigned_abs();
             self.holds.push((first, last));
+            self.held_in = asked.epoch;
         }
         // The first answers of a session may come before the leader has read what the group knows.
         let is_sure = asked.at >= cx.model.shares.quiet_from() && self.session.is_some_and(|(_, epoch)| epoch > 3);
@@ -252,6 +256,9 @@ impl Sharer {
             Some(
                 ErrorCode::InvalidRecordState | ErrorCode::ShareSessionNotFound | ErrorCode::InvalidShareSessionEpoch,
             ) => self.begin_anew(cx),
+            // A leader forgets its locks with each epoch. As in Kafka, records beyond those that it has given out since
+            // make the request invalid.
+            Some(ErrorCode::InvalidRequest) if cx.model.leader_epoch(key) > self.held_in => self.begin_anew(cx),
             code if is_passing(cx, code) => self.begin_anew(cx),
             other => cx.model.breach(format!("a ShareAcknowledge of {key:?} was refused with {other:?}")),
         }

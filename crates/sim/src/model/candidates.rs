@@ -93,7 +93,9 @@ impl Candidates {
         if end > promised.waiting.back().map_or(promised.end, |(_, last)| *last) {
             promised.waiting.push_back((self.committed, end));
             let disks = promised.durable.values().filter(|durable| durable.0 >= end).count();
-            if disks < if promised.was_alone { 1 } else { IN_SYNC_MIN } {
+            // A sync that ends after its topic was deleted still confirms records, but no node shows that replica.
+            let exists = self.images.last_key_value().is_some_and(|(_, image)| image.topics().by_id(key.0).is_some());
+            if exists && disks < if promised.was_alone { 1 } else { IN_SYNC_MIN } {
                 return Err(format!("I10: {key:?} is confirmed up to {end}, and that is on {disks} disks"));
             }
         }

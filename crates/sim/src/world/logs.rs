@@ -2,10 +2,41 @@
 
 use super::World;
 use record::Batches;
+use server::PartitionView;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
 use storage::Disk;
+
+/// Each change of the replicas that the options name, a line each.
+#[derive(Default)]
+pub(super) struct Changes {
+    last: BTreeMap<(usize, String), String>,
+    pub(super) text: String,
+}
+
+impl Changes {
+    /// Notes how a machine's replicas have changed in a step. `named` is the beginning of their names.
+    pub(super) fn look(&mut self, named: &str, step: u64, at: usize, views: &[PartitionView]) {
+        for view in views {
+            let name = view.partition.to_string();
+            if !name.starts_with(named) {
+                continue;
+            }
+            let PartitionView { log_start, high_watermark, durable_end, log_end, leader_epoch, .. } = view;
+            let role = match (view.is_offline, view.leads) {
+                (true, _) => "is offline".to_owned(),
+                (false, true) => format!("leads {:?}", view.maximal_isr),
+                (false, false) => "follows".to_owned(),
+            };
+            let offsets = format!("start {log_start}, HW {high_watermark}, durable {durable_end}, end {log_end}");
+            let line = format!("node {} {name} of {}: {offsets}, epoch {leader_epoch}, {role}", at + 1, view.topic_id);
+            if self.last.insert((at, name), line.clone()).as_ref() != Some(&line) {
+                self.text.push_str(&format!("{step:>7}  {line}\n"));
+            }
+        }
+    }
+}
 
 impl World {
     /// Checks that all replicas of a partition have the same bytes for each batch that they have (I5).
