@@ -57,6 +57,8 @@ pub enum Own {
 
 struct Member {
     plan: Plan,
+    /// The program that it runs after its next clean stop; `None` for this build's.
+    other_program: Option<PathBuf>,
     running: Option<Running>,
     /// Why it does not answer though it runs.
     away: Option<Blow>,
@@ -75,6 +77,12 @@ pub struct Cluster<'a> {
 impl<'a> Cluster<'a> {
     /// Starts them, with every topic on all of them.
     pub fn start(scene: &'a Scene<'a>, own: Own) -> Result<Cluster<'a>, Fault> {
+        Cluster::start_as(scene, own, None)
+    }
+
+    /// The same, formatted and started by an `older` version if there is one. Each clean stop of a node then replaces
+    /// its program by the other one.
+    pub fn start_as(scene: &'a Scene<'a>, own: Own, older: Option<&Path>) -> Result<Cluster<'a>, Fault> {
         let network = (own == Own::Machine).then(|| Network::new(3)).transpose()?;
         let plan = |at: usize| {
             let plan = scene.plan_of(Kind::Thalweg)?.with("min.insync.replicas", "2");
@@ -91,8 +99,9 @@ impl<'a> Cluster<'a> {
             let mount = || Volume::ext4(&scene.path(""), &format!("volume-{at}"), VOLUME_MIB, "");
             let volume = (own == Own::Volume).then(mount).transpose()?;
             plan.data = volume.as_ref().map_or(plan.data, |volume| volume.mounted.join("data"));
+            plan.program = older.map(Path::to_owned);
             plan.format(scene, &[])?;
-            members.push(Member { plan, running: None, away: None, volume });
+            members.push(Member { plan, other_program: None, running: None, away: None, volume });
         }
         let mut cluster = Cluster { scene, members, network };
         cluster.revive()?;
@@ -121,7 +130,10 @@ impl<'a> Cluster<'a> {
         let Some(running) = &member.running else { return fail(format!("node {id} does not run")) };
         match (blow, &self.network) {
             (Blow::Kill, _) => return member.running.take().map_or(Ok(()), Running::kill),
-            (Blow::Stop, _) => return member.running.take().map_or(Ok(()), terminate),
+            (Blow::Stop, _) => {
+                std::mem::swap(&mut member.plan.program, &mut member.other_program);
+                return member.running.take().map_or(Ok(()), terminate);
+            }
             (Blow::PowerCut(cut) | Blow::Outage(cut), _) => return cut_power(std::slice::from_mut(member), cut),
             (Blow::Pause, _) => running.pause()?,
             (Blow::Cut(cut), Some(network)) => network.cut(at, cut)?,

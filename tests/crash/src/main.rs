@@ -1,8 +1,8 @@
 //! The crash rig: power cuts, kills and failing disks under load, against a real node, from the outside only.
 //!
-//! `cargo xtask crash [--cuts N] [--kills N] [--seed S] [--partitions N] [--queries N] [--list] [NAME..]` runs the
-//! scenarios whose names contain one of the words (none: all) and prints results in the form of cargo's test runner.
-//! See `tests/crash/README.md`.
+//! `cargo xtask crash [--cuts N] [--kills N] [--seed S] [--partitions N] [--queries N] [--older PROGRAM] [--list]
+//! [NAME..]` runs the scenarios whose names contain one of the words (none: all) and prints results in the form of
+//! cargo's test runner. See `tests/crash/README.md`.
 
 mod cluster;
 mod committed;
@@ -17,8 +17,9 @@ mod strace;
 mod volume;
 mod wire;
 
-use conformance::fault::{Fault, fail};
+use conformance::fault::{During, Fault, fail};
 use conformance::runner;
+use std::path::PathBuf;
 use std::process::ExitCode;
 
 /// How much of it, and with which choices.
@@ -34,6 +35,8 @@ pub struct Options {
     pub partitions: i32,
     /// Queries that a node runs while it is killed.
     pub queries: u32,
+    /// Another version of Thalweg: rolling restarts upgrade from it, and go back to it.
+    pub older: Option<PathBuf>,
     /// Print names only.
     pub list: bool,
     /// Parts of names of scenarios; none for all.
@@ -44,8 +47,16 @@ impl Options {
     /// Reads the arguments.
     fn parse(args: impl Iterator<Item = String>) -> Result<Options, Fault> {
         // The numbers of `cargo xtask test`: enough to notice a fault, short enough for every run.
-        let mut options =
-            Options { cuts: 12, kills: None, seed: 1, partitions: 4, queries: 3, list: false, words: Vec::new() };
+        let mut options = Options {
+            cuts: 12,
+            kills: None,
+            seed: 1,
+            partitions: 4,
+            queries: 3,
+            older: None,
+            list: false,
+            words: Vec::new(),
+        };
         let mut args = args;
         while let Some(arg) = args.next() {
             let mut number = || {
@@ -58,6 +69,10 @@ impl Options {
                 "--queries" => options.queries = u32::try_from(number()?).unwrap_or(u32::MAX),
                 "--seed" => options.seed = number()?,
                 "--partitions" => options.partitions = i32::try_from(number()?).unwrap_or(1).clamp(1, 10_000),
+                "--older" => {
+                    let program = args.next().unwrap_or_default();
+                    options.older = Some(std::fs::canonicalize(&program).during(format!("--older `{program}`"))?);
+                }
                 "--list" => options.list = true,
                 other if other.starts_with('-') => return fail(format!("`{other}` is no option")),
                 word => options.words.push(word.to_owned()),
@@ -103,6 +118,7 @@ mod tests {
         let read = parse("--cuts 100 --seed 7 kill").expect("sound");
         assert_eq!((read.cuts, read.kills, read.seed, read.words), (100, None, 7, vec!["kill".to_owned()]));
         assert!(parse("--cuts many").is_err());
+        assert!(parse("--older /no/such/program").is_err());
         assert!(parse("--all").is_err());
     }
 }

@@ -26,9 +26,9 @@ pub(super) fn kills(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     storm(scene, options, Own::Process, &[Blow::Kill], 2)
 }
 
-/// I1, I5, I6, I12.
+/// I1, I5, I6, I12. With `--older` also R48: three restarts upgrade the nodes, and three more take them back.
 pub(super) fn restarts(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
-    storm(scene, options, Own::Process, &[Blow::Stop], 3)
+    storm(scene, options, Own::Process, &[Blow::Stop], if options.older.is_some() { 6 } else { 3 })
 }
 
 /// I1, I6, R05.
@@ -43,7 +43,7 @@ pub(super) fn power_cuts(scene: &Scene<'_>, options: &Options) -> Result<(), Fau
 
 /// Under Kafka's rule acks=all is answered from memory. The checker must miss records after an outage then.
 pub(super) fn in_memory(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
-    let mut life = Life::begin(scene, Own::Volume, "pagecache", options.seed)?;
+    let mut life = Life::begin(Cluster::start(scene, Own::Volume)?, "pagecache", options.seed)?;
     let verdict = life.strike(1, Blow::Outage(JournalLost))?;
     scene.figure(&format!("{} of {} acked records lost", verdict.lost, verdict.acked_all));
     ensure(verdict.lost > 0, || "an outage took nothing that was in memory only".to_owned())
@@ -54,7 +54,8 @@ fn storm(scene: &Scene<'_>, options: &Options, own: Own, blows: &[Blow], usual: 
     let blows: Vec<Blow> = blows.iter().copied().cycle().take(options.kills.unwrap_or(usual) as usize).collect();
     let (started, mut rng, mut acked) = (now(), Rng::new(options.seed), 0);
     for blows in blows.chunks(BLOWS_OF_A_LIFE) {
-        acked += Life::begin(scene, own, "fsync", rng.next())?.run(blows)?;
+        let older = options.older.as_deref().filter(|_| blows.contains(&Blow::Stop));
+        acked += Life::begin(Cluster::start_as(scene, own, older)?, "fsync", rng.next())?.run(blows)?;
     }
     let (count, seconds, seed) = (blows.len(), (now() - started).as_secs(), options.seed);
     scene
@@ -70,9 +71,9 @@ struct Life<'a> {
 }
 
 impl<'a> Life<'a> {
-    fn begin(scene: &'a Scene<'a>, own: Own, durability: &str, seed: u64) -> Result<Life<'a>, Fault> {
+    fn begin(cluster: Cluster<'a>, durability: &str, seed: u64) -> Result<Life<'a>, Fault> {
         let cast = Cast { partitions: 1, replicas: 3, plain: 0, groups: 0, topics: false, width: 1, ..Cast::default() };
-        let (cluster, load) = (Cluster::start(scene, own)?, Load::start(cast, seed)?);
+        let load = Load::start(cast, seed)?;
         load.create_topic(&cluster.address(1), &[("retention.ms", "-1"), ("durability", durability)])?;
         let mut life = Life { cluster, load, rng: Rng::new(seed) };
         life.look()?;
