@@ -4,12 +4,12 @@ use crate::Committer;
 use crate::Deletions;
 use crate::Flusher;
 use crate::Room;
-use base::{Clock, TopicPartition};
+use base::{Clock, Offset, TopicPartition, Uuid};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use storage::{DiskError, LogDir, LogError, OffsetCheckpoint, Space, WriteAhead, checkpoint_name};
+use storage::{DiskError, LogDir, LogError, OffsetCheckpoint, Space, WriteAhead, WriteAheadKey, checkpoint_name};
 
 /// Hears of what took a log dir offline.
 type OnOffline = Box<dyn Fn(&DiskError) + Send + Sync>;
@@ -39,7 +39,12 @@ pub struct LogDirHandle {
 }
 
 /// Checkpoints that the next start believes of a partition of the name.
-const BELIEVED: [&str; 3] = [checkpoint_name::RECOVERY_POINT, checkpoint_name::LOG_START, checkpoint_name::CLEANER];
+const BELIEVED: [&str; 4] = [
+    checkpoint_name::RECOVERY_POINT,
+    checkpoint_name::HIGH_WATERMARK,
+    checkpoint_name::LOG_START,
+    checkpoint_name::CLEANER,
+];
 
 impl LogDirHandle {
     /// `reserve_bytes` of its disk are kept from producers. `write_ahead` is that of the dir.
@@ -81,8 +86,8 @@ impl LogDirHandle {
     }
 
     /// Removes all partitions that are gone from the checkpoints, before one of the name `tp` is made anew. Else the
-    /// new log would inherit the old one's recovery point, which makes damage of a torn tail, and its log start, which
-    /// hides records.
+    /// new log would inherit the old one's recovery point, which makes damage of a torn tail, its log start, which
+    /// hides records, and its high watermark, which shows uncommitted ones.
     pub fn forget_gone(&self, tp: &TopicPartition) -> Result<(), LogError> {
         let mut all_gone = self.gone.lock();
         for name in BELIEVED {
@@ -97,6 +102,12 @@ impl LogDirHandle {
             all_gone.remove(name);
         }
         Ok(())
+    }
+
+    /// Voids what the write-ahead file holds of a partition that has left this dir. It may come back to a folder of the
+    /// same name and topic id, and a crash must not put the old records into that one.
+    pub fn forget_written_ahead(&self, tp: &TopicPartition, topic_id: Uuid) -> Result<(), DiskError> {
+        self.write_ahead.cut(&WriteAheadKey { folder: tp.to_string().into(), topic_id }, Offset::ZERO, 0)
     }
 
     /// Makes a checkpoint of the partitions that there are, and writes it.

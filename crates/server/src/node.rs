@@ -382,11 +382,6 @@ impl Drop for Node {
     }
 }
 
-/// Writes the recovery points of a log dir, before one of its logs is cut.
-pub(crate) fn checkpoint_recovery_points(broker: &Broker, at: usize) -> Result<(), storage::DiskError> {
-    checkpoint(broker, at, checkpoint_name::RECOVERY_POINT)
-}
-
 /// Why a node cannot go on, if so.
 fn failed(broker: &Broker) -> Option<String> {
     if let Some(error) = broker.quorum.failed() {

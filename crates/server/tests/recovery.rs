@@ -427,6 +427,32 @@ async fn what_is_known_of_an_older_topic_of_the_same_name_is_not_believed_of_a_n
     }
 }
 
+/// After a crash a replica would show records below that high watermark, though they were never committed.
+#[tokio::test]
+async fn r30_a_new_topic_does_not_inherit_the_high_watermark_of_an_older_one() {
+    let noted = |disk: &FaultyMemDisk| {
+        let path = Path::new("/d1").join(storage::checkpoint_name::HIGH_WATERMARK);
+        storage::OffsetCheckpoint::load(disk, &path).expect("it can be read").0.into_values().collect::<Vec<_>>()
+    };
+    for crashes_between in [false, true] {
+        let mut disk = FaultyMemDisk::new(1);
+        let mut driven = with_checkpoints(&disk);
+        driven.wait(5_000);
+        driven.delete("t");
+        // The other checkpoints are written more often here, and forget the topic.
+        driven.wait(2_000);
+        assert_eq!(noted(&disk), [Offset(5)]);
+        if crashes_between {
+            drop(driven);
+            disk = disk.crash();
+            driven = Driven::start(Arc::new(disk.clone()), &["/d1"]);
+        }
+        driven.create("t", 1);
+        drop(driven);
+        assert_eq!(noted(&disk.crash()), [], "crashed between: {crashes_between}");
+    }
+}
+
 #[tokio::test]
 async fn a_flipped_bit_in_a_topic_id_costs_no_record_and_is_told_apart_from_an_older_topic() {
     let disk = FaultyMemDisk::new(1);

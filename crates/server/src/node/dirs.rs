@@ -128,7 +128,7 @@ impl Dirs {
         // A crash may have come between the end of a topic and the next checkpoint.
         let live: BTreeSet<&TopicPartition> = live(state).collect();
         handle.note_compacted(state.compacted.0.keys());
-        let all = [&state.recovery_points, &state.log_starts, &state.compacted];
+        let all = [&state.recovery_points, &state.high_watermarks, &state.log_starts, &state.compacted];
         let told = all.into_iter().flat_map(|checkpoint| checkpoint.0.keys());
         told.filter(|tp| !live.contains(tp)).for_each(|tp| handle.note_gone(tp));
     }

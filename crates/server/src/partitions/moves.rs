@@ -23,7 +23,7 @@ use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{Deletion, DiskError, Log, LogError, LogOptions, Owner, WriteAheadKey, checkpoint_name, owner};
+use storage::{Deletion, DiskError, Log, LogError, LogOptions, Owner, checkpoint_name, owner};
 
 /// Bytes that are copied at once.
 const PIECE_BYTES: usize = 1 << 20;
@@ -340,8 +340,7 @@ impl Turn<'_> {
         let (_, log_start) = self.partition.for_copy();
         // Of a partition that was here before, nothing may count for this one.
         handle.forget_gone(tp)?;
-        let key = WriteAheadKey { folder: Arc::from(tp.to_string()), topic_id: self.key.0 };
-        handle.write_ahead.cut(&key, Offset::ZERO, 0)?;
+        handle.forget_written_ahead(tp, self.key.0)?;
         let checkpoints =
             Checkpoints { recovery_point: copy.recovery_point(), log_start, ..self.partition.checkpoints() };
         self.partitions.moves.arriving.lock().insert(tp.clone(), (to, checkpoints));

@@ -5,14 +5,14 @@
 //! a few times meanwhile.
 
 use super::Partitions;
-use base::{Offset, TopicPartition, Uuid};
+use base::{TopicPartition, Uuid};
 use config::NodeConfig;
 use disks::LogDirHandle;
 use metadata::MetadataImage;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use storage::{Deletion, GivenUp, LogError, WriteAheadKey};
+use storage::{Deletion, GivenUp, LogError};
 
 /// Folders that are renamed before their log dirs are synced. The file system writes all of them down at once, and
 /// producers wait for that.
@@ -50,11 +50,8 @@ impl Partitions {
         tracing::info!(partition = %partition.tp, "this node has the partition no more: it was reassigned");
         let (files, delay_ms) = partition.delete();
         self.put_away(&partition.tp, partition.dir(), files, delay_ms, renamed);
-        // The partition may come back, to a folder of the same name and topic id. A crash must not put these records
-        // into that one.
-        let key = WriteAheadKey { folder: partition.tp.to_string().into(), topic_id: id };
         let handle = &self.dirs[partition.dir()];
-        if let Err(error) = handle.write_ahead.cut(&key, Offset::ZERO, 0) {
+        if let Err(error) = handle.forget_written_ahead(&partition.tp, id) {
             handle.fail(&error);
         }
     }

@@ -92,7 +92,8 @@ async fn metrics_follow_a_replica_that_stops_and_returns() {
 
 #[tokio::test]
 async fn a_replica_that_is_out_of_sync_leads_only_after_an_unclean_election() {
-    let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), LONG_SESSION];
+    let rare_checkpoints = ("replica.high.watermark.checkpoint.interval.ms", "3600000");
+    let configs = [("thalweg.metrics.listen", "127.0.0.1:0"), rare_checkpoints, LONG_SESSION];
     let (mut cluster, admin, producer) = begin("unclean", &configs).await;
     make(&admin, "t", &[2, 3], &[]).await;
     produce(&producer, "t", 0..5).await;
@@ -115,9 +116,38 @@ async fn a_replica_that_is_out_of_sync_leads_only_after_an_unclean_election() {
     produce(&producer, "t", 10..13).await;
     cluster.run(2);
     until_led(&admin, "t", 3, &[2, 3]).await;
+    // With its old high watermark of 10, node 2 would show uncommitted records after a crash.
+    let noted = cluster.text_of(2, "replication-offset-checkpoint");
+    assert!(noted.contains("\nt 0 5\n"), "{noted}");
     cluster.stop(3).await;
     until_led(&admin, "t", 2, &[2]).await;
     assert_eq!(consume(admin.client(), "t", 8).await, [0, 1, 2, 3, 4, 10, 11, 12]);
+}
+
+/// Node 2 used to keep its log start of 8. It joined the ISR without the confirmed records at offsets 5 to 7.
+#[tokio::test]
+async fn i3_after_an_unclean_election_a_follower_is_cut_below_its_log_start() {
+    let (mut cluster, admin, producer) = begin("below-start", &[LONG_SESSION]).await;
+    make(&admin, "t", &[2, 3], &[("unclean.leader.election.enable", "true")]).await;
+    produce(&producer, "t", 0..5).await;
+    cluster.stop(3).await;
+    produce(&producer, "t", 5..10).await;
+    assert_eq!(admin.delete_records("t", 0, 8).await.expect("they are deleted"), 8);
+    cluster.stop(2).await;
+    cluster.run(3);
+    until_led(&admin, "t", 3, &[3]).await;
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    produce(&producer, "t", 10..16).await;
+    // After the crash only its checkpoint says where the log starts.
+    cluster.run(2);
+    until_led(&admin, "t", 3, &[2, 3]).await;
+    cluster.kill(2).await;
+    until_led(&admin, "t", 3, &[3]).await;
+    cluster.run(2);
+    until_led(&admin, "t", 3, &[2, 3]).await;
+    cluster.stop(3).await;
+    until_led(&admin, "t", 2, &[2]).await;
+    assert_eq!(consume(admin.client(), "t", 1).await, (10..16).collect::<Vec<_>>());
 }
 
 #[tokio::test]

@@ -95,8 +95,8 @@ impl Partition {
     }
 
     /// The first half of a cut to where this log parts from the leader's: `shared` is the newest epoch that both may
-    /// have, and where it ends in the leader's log. Returns where the cut is to be; the checkpoint of the recovery
-    /// point has to be written before [`Partition::cut`].
+    /// have, and where it ends in the leader's log. Returns where the cut is to be, which after an unclean election
+    /// may be below the log start. The checkpoint of the recovery point has to be written before [`Partition::cut`].
     ///
     /// # Errors
     /// NOT_LEADER_OR_FOLLOWER when this was said in an epoch that is over.
@@ -108,7 +108,6 @@ impl Partition {
             Some((_, end)) => end.min(shared.1),
             None => shared.1.min(log_end),
         };
-        let to = to.max(state.log.log_start());
         state.log.prepare_cut(to);
         Ok(to)
     }
@@ -162,6 +161,7 @@ impl Partition {
         }
         let end = state.log.log_end();
         state.copied_to.take_if(|copied| **copied > end);
+        state.wanted_start = state.wanted_start.min(end);
         note(&mut state.replica, end);
         Ok(())
     }

@@ -88,6 +88,31 @@ fn a_batch_is_confirmed_only_while_it_is_the_one_that_its_leader_wrote() {
     }
 }
 
+/// Node 2 takes over without any of this log's records, and commits one of its own, which this replica copies.
+pub(crate) fn replace_log(partition: &Arc<Partition>) {
+    let epoch = LeaderEpoch(1);
+    elect(partition, 2, epoch.0, (2, 2));
+    let to = partition.prepare_cut(epoch, (LeaderEpoch(0), Offset::ZERO)).unwrap();
+    partition.cut(epoch, to).unwrap();
+    let mut copied = batch();
+    // The leader epoch follows the base offset and the length, outside of the checksum.
+    copied[12..16].copy_from_slice(&epoch.0.to_be_bytes());
+    partition.append_copied(epoch, &copied, Offset(1), Offset::ZERO, Timestamp(0)).unwrap();
+}
+
+#[test]
+fn a_deletion_of_records_that_were_cut_off_does_not_hit_those_in_their_place() {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new("/d")).unwrap();
+    let committer = Arc::new(Committer::new(Arc::new(ManualClock::default())));
+    let partition = partition(&disk, &committer, 0);
+    partition.append_internal(&batch(), Timestamp(0)).unwrap();
+    assert!(round(&disk, &committer));
+    assert_eq!(partition.delete_records(None), Ok(Offset(1)));
+    replace_log(&partition);
+    assert_eq!(partition.checkpoints().log_start, Offset::ZERO);
+}
+
 fn batch() -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { value: Some(b"v"), ..NewRecord::default() });

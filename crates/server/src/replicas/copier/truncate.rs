@@ -5,7 +5,7 @@
 
 use super::{Copier, PATIENCE};
 use crate::broker::broker_config;
-use crate::node::checkpoint_recovery_points;
+use crate::node::checkpoint;
 use crate::partitions::partition::Partition;
 use crate::replicas::{Key, address_of};
 use crate::tiers::StateAfter;
@@ -15,6 +15,7 @@ use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use std::borrow::Cow;
+use storage::checkpoint_name::{CLEANER, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
 
 const LIST_OFFSETS_VERSION: i16 = 11;
 const EPOCHS_VERSION: i16 = 4;
@@ -33,8 +34,21 @@ impl Copier {
         shared: (LeaderEpoch, Offset),
     ) -> Result<(), Option<Refusal>> {
         let to = partition.prepare_cut(epoch, shared)?;
-        self.checkpoint(partition)?;
-        Ok(partition.cut(epoch, to)?)
+        self.checkpoint(partition, RECOVERY_POINT)?;
+        let before = partition.checkpoints();
+        partition.cut(epoch, to)?;
+        // After an unclean election these may fall. The old values must not count for the records that come next.
+        let now = partition.checkpoints();
+        for (name, has_fallen) in [
+            (LOG_START, now.log_start < before.log_start),
+            (HIGH_WATERMARK, now.high_watermark < before.high_watermark),
+            (CLEANER, now.compacted_to < before.compacted_to),
+        ] {
+            if has_fallen {
+                self.checkpoint(partition, name)?;
+            }
+        }
+        Ok(())
     }
 
     /// The leader has nothing where this log ends: it has deleted that, or never had it.
@@ -46,7 +60,7 @@ impl Copier {
         }
         if copied.log_end < start {
             partition.prepare_cut(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
-            self.checkpoint(partition)?;
+            self.checkpoint(partition, RECOVERY_POINT)?;
             partition.begin_at(epoch, start)?;
         }
         Ok(())
@@ -80,7 +94,7 @@ impl Copier {
             let end = copied.segment.end();
             let StateAfter { epochs, producers } = tiers.fetch_state(copied).await?;
             partition.prepare_cut(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
-            self.checkpoint(partition)?;
+            self.checkpoint(partition, RECOVERY_POINT)?;
             partition.begin_tiered(epoch, (end, log_start), &epochs, &producers)?;
             tracing::info!(partition = %partition.tp, %log_start, from = %end, "the replica begins after tiered storage");
             return Ok(());
@@ -89,9 +103,9 @@ impl Copier {
         Err(None)
     }
 
-    /// Writes the recovery points down, which has to precede a cut.
-    fn checkpoint(&self, partition: &Partition) -> Result<(), Refusal> {
-        checkpoint_recovery_points(&self.broker, partition.dir()).map_err(|error| {
+    /// Writes a checkpoint of the partition's log dir. That of the recovery points has to precede a cut.
+    fn checkpoint(&self, partition: &Partition, name: &str) -> Result<(), Refusal> {
+        checkpoint(&self.broker, partition.dir(), name).map_err(|error| {
             Refusal::new(ErrorCode::KafkaStorageError, format!("a checkpoint could not be written: {error}"))
         })
     }
