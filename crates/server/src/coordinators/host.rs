@@ -150,13 +150,13 @@ impl<M: Hosted> Host<M> {
         let mut shard = Box::new(Shard::new(make(&image)));
         match load::fold(&self.partition, &mut shard) {
             Ok(log_end) => {
-                shard.open(now, log_end, self.partition.high_watermark());
+                shard.open(now, log_end, self.committed());
                 let took = self.clock.monotonic().since(now.mono);
                 M::coordinator_metrics(&self.metrics).load_seconds.observe(took);
                 let mut inner = self.inner.lock();
                 if matches!(inner.phase, Phase::Loading) {
                     // Again: while it was loading, nobody was told that it has moved.
-                    shard.on_high_watermark(self.partition.high_watermark());
+                    shard.on_high_watermark(self.committed());
                     inner.phase = Phase::Open(shard);
                 }
                 let released = self.pump(&mut inner, now);
@@ -243,7 +243,7 @@ impl<M: Hosted> Host<M> {
                 }
                 Err(refusal) => return self.fail(inner, &refusal),
             }
-            let high_watermark = self.partition.high_watermark();
+            let high_watermark = self.committed();
             shard.on_high_watermark(high_watermark);
             self.time_commits(&mut inner.uncommitted, high_watermark);
         }
@@ -255,6 +255,12 @@ impl<M: Hosted> Host<M> {
             .into_iter()
             .filter_map(|release| waiting.remove(&release.ticket).map(|asker| (asker, release.reply)))
             .collect()
+    }
+
+    /// Up to where this shard's records are committed. A change of leaders reaches the partition first, and from then
+    /// on nothing more is known to be: the requests that wait are refused when the shard closes.
+    fn committed(&self) -> Offset {
+        self.partition.high_watermark_in(self.epoch).unwrap_or(Offset::ZERO)
     }
 
     fn time_commits(&self, uncommitted: &mut VecDeque<(Offset, Monotonic)>, high_watermark: Offset) {

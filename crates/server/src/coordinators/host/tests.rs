@@ -3,7 +3,7 @@
 
 use super::Host;
 use crate::coordinators::{Answer, Driver, Outbox};
-use crate::partitions::partition::tests::{partition, settle};
+use crate::partitions::partition::tests::{partition, replace_log, settle};
 use crate::partitions::partition::{Observer, Partition};
 use base::{Clock, ErrorCode, LeaderEpoch, Monotonic, Refusal, SeededRng, Timestamp};
 use disks::Committer;
@@ -182,4 +182,37 @@ fn what_was_counted_is_told_when_the_shard_closes_and_who_waits_is_refused() {
     assert_eq!(waits.try_recv().unwrap().unwrap_err().code, ErrorCode::NotCoordinator);
     assert_eq!(rig.host.look(|_| panic!("the machine is gone")), ("closed", 0));
     assert_eq!(rig.metrics.groups.offset_commits.get(), 1);
+}
+
+/// Stands in for other threads. A host reads its clock right after an append, and the log is replaced at that moment.
+struct Overtaking(Arc<Partition>);
+
+impl std::fmt::Debug for Overtaking {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.write_str("Overtaking")
+    }
+}
+
+impl Clock for Overtaking {
+    fn wall(&self) -> Timestamp {
+        NOW.wall
+    }
+    fn monotonic(&self) -> Monotonic {
+        if self.0.leads() && !self.0.is_empty() {
+            replace_log(&self.0);
+        }
+        NOW.mono
+    }
+}
+
+#[test]
+fn i1_the_high_watermark_of_a_later_leader_confirms_no_commit() {
+    let mut rig = Rig::new();
+    let (clock, outbox) = (Overtaking(Arc::clone(&rig.partition)), Outbox::new(Arc::default()));
+    let (partition, image) = (Arc::clone(&rig.partition), MetadataImage::default());
+    rig.host = Host::new(partition, LeaderEpoch(0), Arc::new(clock), Arc::default(), Arc::new(outbox), image);
+    rig.load();
+    let mut answer = rig.ask().unwrap();
+    assert_eq!(rig.partition.high_watermark(), base::Offset(1));
+    assert!(answer.try_recv().is_err(), "its record was cut off");
 }

@@ -210,6 +210,12 @@ impl Partition {
         }
     }
 
+    /// The high watermark while `epoch` is the leader's. In a later epoch other records may have the same offsets.
+    pub(crate) fn high_watermark_in(&self, epoch: LeaderEpoch) -> Option<Offset> {
+        let state = self.lock();
+        (state.replica.leader().1 == epoch).then(|| state.replica.high_watermark())
+    }
+
     /// The offsets between which groups read.
     ///
     /// # Errors
