@@ -377,17 +377,14 @@ impl Replica {
         }
     }
 
-    /// Whether every follower in sync has deleted all records before `offset`, and every one that may just have been
-    /// admitted: one of them may lead next. With too few in sync others may, too (KIP-966).
+    /// The lowest log start among this leader's, `own_start`, and those of the replicas that may lead next: the ISR and
+    /// those that may just have been admitted (KIP-107). `None` with too few in sync, when others may lead (KIP-966).
     #[must_use]
-    pub fn has_deleted(&self, offset: Offset) -> bool {
-        let Some(others) = self.others.as_ref().filter(|_| self.leads()) else { return true };
-        if self.check_in_sync().is_err() {
-            return false;
-        }
-        let wished = others.wished.as_deref().unwrap_or_default();
-        let counts = |progress: &&Progress| others.isr.contains(&progress.node) || wished.contains(&progress.node);
-        others.progress.iter().filter(counts).all(|progress| progress.log_start >= offset)
+    pub fn low_watermark(&self, own_start: Offset) -> Option<Offset> {
+        let Some(others) = &self.others else { return Some(own_start) };
+        let counts = |progress: &&Progress| others.maximal_isr(self.left_out).any(|node| *node == progress.node);
+        let starts = others.progress.iter().filter(counts).map(|progress| progress.log_start);
+        (self.in_sync() >= self.least_in_sync()).then(|| starts.fold(own_start, Offset::min))
     }
 
     /// Whether a follower has what it needs to be in sync, and the controller is to be asked for that.

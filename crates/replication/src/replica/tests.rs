@@ -149,15 +149,15 @@ fn deleted_records_are_gone_from_all_in_sync_and_none_joins_with_them() {
         replica.on_fetched(at(1), follower(node), Offset(20));
     }
     replica.on_log_start(Offset(5));
-    assert!(!replica.has_deleted(Offset(5)));
+    assert_eq!(replica.low_watermark(Offset(5)), Some(Offset(0)));
     assert!(replica.on_start_told(NodeId(2), Offset(5)) && !replica.on_start_told(NodeId(2), Offset(5)));
-    assert!(replica.has_deleted(Offset(5)), "node 3 is not in sync");
+    assert_eq!(replica.low_watermark(Offset(5)), Some(Offset(5)), "node 3 is not in sync");
     assert!(!replica.may_join(NodeId(3)) && replica.wish(at(1), LAG_MAX_MS, |_| true).is_none());
     replica.on_start_told(NodeId(3), Offset(5));
     assert!(replica.may_join(NodeId(3)) && replica.wish(at(1), LAG_MAX_MS, |_| true).is_some());
-    assert!(!replica.has_deleted(Offset(6)));
+    assert_eq!(replica.low_watermark(Offset(6)), Some(Offset(5)));
     replica.on_start_told(NodeId(2), Offset(6));
-    assert!(!replica.has_deleted(Offset(6)), "node 3 may be in sync by now");
+    assert_eq!(replica.low_watermark(Offset(6)), Some(Offset(5)), "node 3 may be in sync by now");
 }
 
 #[test]

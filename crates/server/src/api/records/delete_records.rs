@@ -117,22 +117,16 @@ async fn keep_starts(
     let mut deleted = Vec::new();
     for (Wanted { partition, start, topic, index }, code) in wanted.into_iter().zip(codes) {
         let answer = &mut response.topics[topic].partitions[index];
-        let low_watermark = partition.log_start_offset();
         let followed = partition.wait_deleted(start, &signal);
         partition.forget(&signal);
-        match code {
-            ErrorCode::None if followed != Ok(true) => {
-                // The next leader may have the records still.
-                let code = followed.map_or_else(|refusal| refusal.code, |_| ErrorCode::RequestTimedOut);
-                answer.error_code = code.code();
-            }
-            ErrorCode::None if low_watermark >= start => {
+        match (code, followed) {
+            (ErrorCode::None, Ok(Some(low_watermark))) => {
                 answer.low_watermark = low_watermark.0;
                 deleted.push(format!("records of {} before offset {start} are deleted", partition.tp));
             }
-            // It was removed in the meantime.
-            ErrorCode::None => answer.error_code = ErrorCode::UnknownTopicOrPartition.code(),
-            code => answer.error_code = code.code(),
+            // The next leader may have the records still.
+            (ErrorCode::None, Ok(None)) => answer.error_code = ErrorCode::RequestTimedOut.code(),
+            (ErrorCode::None, Err(Refusal { code, .. })) | (code, _) => answer.error_code = code.code(),
         }
     }
     deleted
@@ -167,7 +161,7 @@ async fn keep_own_starts(broker: &Broker, wanted: &[Wanted]) -> Vec<ErrorCode> {
 
 /// Waits until all replicas in sync start where they are to, as far as this node leads them.
 async fn replicas_follow(wanted: &[Wanted], signal: &Arc<Signal>) {
-    let is_behind = |one: &Wanted| one.partition.wait_deleted(one.start, signal) == Ok(false);
+    let is_behind = |one: &Wanted| one.partition.wait_deleted(one.start, signal) == Ok(None);
     while wanted.iter().filter(|one| is_behind(one)).count() > 0 {
         signal.told().await;
     }

@@ -25,18 +25,19 @@ impl Partition {
         Ok(wanted)
     }
 
-    /// Whether all replicas in sync have deleted what is before `start`; else `signal` is told when one of them has.
+    /// The low watermark, if all replicas in sync have deleted what is before `start`. Otherwise `signal` is told when
+    /// one of them has.
     ///
     /// # Errors
     /// When this node leads no more, or the topic is deleted.
-    pub(crate) fn wait_deleted(&self, start: Offset, signal: &Arc<Signal>) -> Result<bool, Refusal> {
+    pub(crate) fn wait_deleted(&self, start: Offset, signal: &Arc<Signal>) -> Result<Option<Offset>, Refusal> {
         let mut state = self.lock();
         state.check(LeaderEpoch::NONE)?;
-        let has_deleted = state.replica.has_deleted(start);
-        if !has_deleted {
+        let reached = state.replica.low_watermark(state.log.log_start()).filter(|lowest| *lowest >= start);
+        if reached.is_none() {
             state.readers.push((Arc::clone(signal), Event::Deleted));
         }
-        Ok(has_deleted)
+        Ok(reached)
     }
 
     /// Whether the leader's log starts later than this one, which is to follow.
