@@ -147,11 +147,17 @@ impl NodeConfig {
     /// name or protection is `security.inter.broker.protocol`.
     #[must_use]
     pub fn inter_broker_listener(&self) -> &str {
-        let named = self.value("inter.broker.listener.name").filter(|name| !name.is_empty());
-        let wanted = named.or_else(|| self.value("security.inter.broker.protocol")).unwrap_or_default();
+        let wanted = self.configured_inter_broker_listener();
         let mut for_clients = self.listeners.iter().filter(|listener| !listener.is_controller).peekable();
         let first = for_clients.peek().map_or("", |listener| listener.name.as_str());
         for_clients.find(|listener| listener.name.eq_ignore_ascii_case(wanted)).map_or(first, |found| &found.name)
+    }
+
+    /// The name that the configuration gives that listener, also on a controller that has none.
+    #[must_use]
+    pub fn configured_inter_broker_listener(&self) -> &str {
+        let named = self.value("inter.broker.listener.name").filter(|name| !name.is_empty());
+        named.or_else(|| self.value("security.inter.broker.protocol")).unwrap_or_default()
     }
 
     /// This configuration with what was set while the node runs, as far as it is about connections: `ssl.*`, `sasl.*`

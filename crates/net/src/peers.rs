@@ -28,6 +28,8 @@ const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const REFUSAL_SAID_EVERY: Duration = Duration::from_secs(30);
 /// How long nothing is tried after a connection has failed while a node is watched.
 const WATCH_PAUSE: Duration = Duration::from_millis(200);
+/// Connections of a watch in one such pause. A proxy before a dead node takes each and closes it at once.
+const WATCH_ATTEMPTS_MAX: u32 = 8;
 
 /// Where a node listens for others.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -354,7 +356,13 @@ async fn is_refused(address: &str) -> bool {
 /// Holds a connection that says nothing. When it ends, the next one tells whether the process is there.
 async fn watch(address: String, options: ChannelOptions, gone: Gone) {
     let mut has_listened = false;
+    let (mut since, mut attempts) = (Instant::now(), 0);
     loop {
+        if attempts == WATCH_ATTEMPTS_MAX {
+            tokio::time::sleep_until(since + WATCH_PAUSE).await;
+            (since, attempts) = (Instant::now(), 0);
+        }
+        attempts += 1;
         if options.security.is_some() {
             // A stranger that says nothing would be shown the door.
             match Channel::connect(&address, options.clone()).await {

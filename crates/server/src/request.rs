@@ -7,6 +7,7 @@ pub(crate) mod caller;
 pub(crate) mod changes;
 pub(crate) mod commits;
 pub(crate) mod departed;
+pub(crate) mod leadership;
 pub(crate) mod living;
 pub(crate) mod pace;
 pub(crate) mod pushed;

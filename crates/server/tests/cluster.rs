@@ -12,6 +12,7 @@ mod cluster {
     mod publishing;
     mod settings;
     mod shares;
+    mod stale;
     mod streams;
     mod tiers;
     mod tokens;

@@ -47,6 +47,8 @@ impl Alone {
             markers: lane(),
             shares: lane(),
             observation: lane(),
+            signs: lane(),
+            epochs: lane(),
         }
     }
 }
@@ -243,6 +245,8 @@ impl Between {
             markers: lane(5),
             observation: lane(6),
             shares: lane(7),
+            signs: lane(9),
+            epochs: lane(10),
         }
     }
 

@@ -80,3 +80,22 @@ async fn a_watched_node_is_missed_when_it_goes() {
     let _watch = peers.watch(&address, Box::new(move |has_listened| told.try_send(has_listened).unwrap_or_default()));
     assert_eq!(heard.recv().await, Some(false), "it may be about to listen");
 }
+
+/// A second watch, which is refused once in each pause, stands in for a clock.
+#[tokio::test]
+async fn a_watch_does_not_spin_on_a_listener_that_closes_every_connection() {
+    let (listener, closing) = listen().await;
+    let (_, refusing) = listen().await;
+    let peers = SocketPeers::new(tokio::runtime::Handle::current(), "1".to_owned());
+    let (tick, mut ticks) = mpsc::channel(64);
+    let _clock = peers.watch(&refusing, Box::new(move |_| tick.try_send(()).unwrap_or_default()));
+    let _watch = peers.watch(&closing, Box::new(drop));
+    let (mut pauses, mut connections) = (0, 0);
+    while pauses < 3 {
+        tokio::select! {
+            _ = ticks.recv() => pauses += 1,
+            accepted = listener.accept() => connections += u32::from(accepted.is_ok()),
+        }
+    }
+    assert!((1..100).contains(&connections), "{connections} connections");
+}

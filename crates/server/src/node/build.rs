@@ -277,6 +277,8 @@ fn lanes(config: &NodeConfig, environment: &Environment, authentication: &Authen
     Lanes {
         controller: quorum.beside(format!("{id}-controller"), controllers()),
         forwarded: quorum.beside(format!("{id}-clients"), controllers()),
+        signs: quorum.beside(format!("{id}-signs"), brokers()),
+        epochs: quorum.beside(format!("{id}-epochs"), brokers()),
         transactions: quorum.beside(format!("{id}-transactions"), brokers()),
         markers: quorum.beside(format!("{id}-markers"), brokers()),
         shares: quorum.beside(format!("{id}-shares"), brokers()),

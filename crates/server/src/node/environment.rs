@@ -60,8 +60,12 @@ pub struct LeftOut {
 /// that may wait there have a connection apart from those that must not.
 #[derive(Clone, Debug)]
 pub struct Lanes {
-    /// For the quorum's votes and records, and for signs of life.
+    /// For the quorum's votes and records.
     pub quorum: Arc<dyn Peers>,
+    /// For signs of life of brokers. Their timeout is short, and ends the connection.
+    pub signs: Arc<dyn Peers>,
+    /// For asking replicas which leader epoch they know.
+    pub epochs: Arc<dyn Peers>,
     /// For the node's own requests to the controller, heartbeats among them.
     pub controller: Arc<dyn Peers>,
     /// For requests of clients that are forwarded to the controller.

@@ -73,7 +73,8 @@ impl Watches {
             let watched = all.entry(other.node()).or_insert_with(|| {
                 // A broker that served before this controller took over may have died with the last one.
                 let has_served = is_first && !other.is_fenced();
-                let verdict = Verdict::new(has_served || listens_before_it_registers(other.record.incarnation_id));
+                let listens = has_served || listens_before_it_registers(other.record.incarnation_id);
+                let verdict = Verdict::new(listens && among_brokers(broker, other).is_some());
                 Watched { epoch: other.epoch(), verdict: Arc::new(verdict), watch: None }
             });
             if other.is_fenced() {
@@ -85,9 +86,19 @@ impl Watches {
     }
 }
 
-/// Fences `other` when it has gone. `None` when it has no listener for brokers.
+/// Where `other` listens for brokers. A controller that is no broker knows that only from its configuration.
+fn among_brokers<'r>(broker: &Broker, other: &'r BrokerRegistration) -> Option<(&'r str, u16)> {
+    let configured = || other.endpoint(&broker.config.configured_inter_broker_listener().to_ascii_uppercase());
+    other.endpoint(&broker.inter_broker_listener).or_else(configured)
+}
+
+/// Fences `other` when it has gone. `None` when it has no listener.
+///
+/// Where its listener for brokers is not known, its first one is watched. That one may be out of the controller's
+/// reach, so a refusal there counts only after a connection has been made.
 fn watch(broker: &Broker, other: &BrokerRegistration, verdict: Arc<Verdict>) -> Option<Watch> {
-    let (host, port) = other.endpoint(&broker.inter_broker_listener)?;
+    let first = || other.record.end_points.first().map(|first| (&*first.host, first.port));
+    let (host, port) = among_brokers(broker, other).or_else(first)?;
     let (node, quorum) = (other.node(), Arc::downgrade(&broker.quorum));
     let refused = move |has_listened: bool| {
         if !verdict.has_gone(has_listened) {
@@ -99,7 +110,7 @@ fn watch(broker: &Broker, other: &BrokerRegistration, verdict: Arc<Verdict>) -> 
             tracing::error!(%refusal, "a broker that has gone cannot be fenced");
         }
     };
-    Some(broker.lanes.quorum.watch(&Address { host: host.to_owned(), port }, Box::new(refused)))
+    Some(broker.lanes.signs.watch(&Address { host: host.to_owned(), port }, Box::new(refused)))
 }
 
 #[cfg(test)]

@@ -97,7 +97,7 @@ async fn all_live(broker: &Broker) -> bool {
             let request = Outbound::new(&ApiVersionsRequest::default(), 0, SIGN_TIMEOUT).ok()?;
             let (answered, answer) = oneshot::channel();
             let address = Address { host: host.to_owned(), port };
-            broker.lanes.quorum.ask(&address, request, Box::new(|outcome| drop(answered.send(outcome.err()))));
+            broker.lanes.signs.ask(&address, request, Box::new(|outcome| drop(answered.send(outcome.err()))));
             Some(answer)
         })
         .collect();

@@ -1,6 +1,6 @@
 //! Followers whose fetches would wait for an hour: no acks=all may depend on the end of such a wait.
 
-use super::nodes::{Cluster, until};
+use super::nodes::{Cluster, Quorum, until};
 use crate::{consume, produce};
 use client::{Admin, Client, ClientOptions, Lane, NewTopic, Producer, ProducerOptions};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -86,6 +86,18 @@ async fn a_broker_that_dies_right_after_its_start_is_not_waited_for_either() {
         cluster.wait_ready().await;
         until("the broker serves", async || !is_fenced(&admin, 3).await).await;
     }
+}
+
+/// A controller that is no broker has no listener for brokers, and used to watch none of them.
+#[tokio::test]
+async fn a_controller_of_its_own_does_not_wait_for_the_session_of_a_killed_broker() {
+    let mut cluster = Cluster::of("watched-apart", 3, Quorum::Apart, &[LONG_SESSION]);
+    cluster.wait_ready().await;
+    let admin = Admin::new(crate::client(&cluster).await);
+    until("the broker serves", async || !is_fenced(&admin, 3).await).await;
+    cluster.kill(3).await;
+    until("the broker is fenced", async || is_fenced(&admin, 3).await).await;
+    assert!(!is_fenced(&admin, 2).await);
 }
 
 async fn is_fenced(admin: &Admin, node: i32) -> bool {

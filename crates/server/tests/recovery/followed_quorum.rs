@@ -152,6 +152,8 @@ fn start(disk: &FaultyMemDisk, leader: &Arc<Leader>, clock: &Arc<ManualClock>) -
         markers: lane(),
         shares: lane(),
         observation: lane(),
+        signs: lane(),
+        epochs: lane(),
     };
     let environment = Environment { lanes: Some(lanes), ..environment(Arc::new(disk.clone()), clock) };
     let config = NodeConfig::from_properties(&properties).expect("a sound configuration").config;

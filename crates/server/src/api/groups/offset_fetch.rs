@@ -1,9 +1,13 @@
 //! OffsetFetch (KIP-447, KIP-709, KIP-848; by topic id since version 10).
+//!
+//! Consumers ask for stable offsets before they begin to read. Those are told only by a coordinator that has made sure
+//! that it has no successor.
 
 use super::{Outcome, mismatch, settled};
 use crate::broker::Broker;
-use crate::coordinators::{Answer, GroupCoordinator};
+use crate::coordinators::{Answer, GroupCoordinator, Hosted};
 use crate::request::caller::Caller;
+use crate::request::leadership::{self, Leadership};
 use authorizer::{Operation, Resource};
 use base::{ErrorCode, Refusal, Uuid};
 use group::Groups;
@@ -32,6 +36,8 @@ struct Asked {
     /// Topics whose ids nobody knows, and those that the caller may not know of.
     unknown: Vec<OffsetFetchResponseTopics<'static>>,
     answer: Result<Answer<Groups>, Refusal>,
+    /// Has to be confirmed before the answer is given.
+    leadership: Option<Leadership>,
 }
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: OffsetFetchRequest<'_>) -> Reply {
@@ -40,9 +46,14 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: OffsetFetch
         groups_of(version, request).into_iter().map(|group| ask(broker, caller, group, require_stable)).collect();
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
+        let claimed = asked.iter().filter_map(|one| one.leadership).collect();
+        let confirmed = leadership::confirm(&broker, caller.timers(), claimed).await;
         let mut groups = Vec::with_capacity(asked.len());
-        for Asked { group_id, topics, unknown, answer } in asked {
-            let outcome = settled(answer).await;
+        for Asked { group_id, topics, unknown, answer, leadership } in asked {
+            let mut outcome = settled(answer).await;
+            if leadership.is_some_and(|claimed| !confirmed.contains(&claimed)) {
+                outcome = Err(Refusal::new(ErrorCode::NotCoordinator, "another node may coordinate the group by now"));
+            }
             let is_asked_for_all = topics.is_empty() && unknown.is_empty();
             let mut group = group_answer(&broker.image(), version, group_id, topics, unknown, outcome);
             if is_asked_for_all {
@@ -99,13 +110,18 @@ fn ask(broker: &Broker, caller: &Caller, mut group: OffsetFetchRequestGroup<'_>,
     }
     let group_id = group.group_id.to_string();
     let group = &group;
-    let answer = caller.check(Operation::Describe, Resource::group(&group_id));
-    let answer = answer.and_then(|()| GroupCoordinator::shard_of(&image, &group_id)).and_then(|index| {
+    let allowed = caller.check(Operation::Describe, Resource::group(&group_id));
+    let shard = allowed.and_then(|()| GroupCoordinator::shard_of(&image, &group_id));
+    let leadership = match shard {
+        Ok(index) if require_stable => Leadership::of(&image, Groups::TOPIC, index),
+        _ => None,
+    };
+    let answer = shard.and_then(|index| {
         broker.groups.ask(index, |groups, now, ticket, effects| {
             groups.fetch_offsets(caller.in_group(now, ticket), group, require_stable, effects);
         })
     });
-    Asked { group_id, topics, unknown, answer }
+    Asked { group_id, topics, unknown, answer, leadership }
 }
 
 fn topic_error(topic: &OffsetFetchRequestTopics<'_>, code: ErrorCode) -> OffsetFetchResponseTopics<'static> {

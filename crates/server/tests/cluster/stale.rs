@@ -1,0 +1,174 @@
+//! Node 3 serves clients but hears no news: what it still believes must not reach them as fact.
+
+use super::nodes::{Cluster, until};
+use crate::produce;
+use base::ErrorCode;
+use client::{Admin, Client, ClientOptions, CommittedOffset, Lane, NewTopic, Producer, ProducerOptions};
+use net::{Address, Answered, Gone, Outbound, PeerError, Peers, SocketPeers, Watch};
+use parking_lot::Mutex;
+use protocol::ApiKey;
+use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use protocol::messages::offset_fetch_request::OffsetFetchRequest;
+use server::{Environment, Lanes};
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+
+const OFFSETS: &str = "__consumer_offsets";
+
+/// A lane that remembers whom it has asked, and can lose the answers to its fetches.
+#[derive(Debug)]
+struct Tapped {
+    sockets: Arc<SocketPeers>,
+    asked: Mutex<BTreeSet<String>>,
+    is_deaf: Arc<AtomicBool>,
+}
+
+impl Peers for Tapped {
+    fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
+        self.asked.lock().insert(to.to_string());
+        let (is_fetch, is_deaf) = (request.key == ApiKey::Fetch, Arc::clone(&self.is_deaf));
+        let pass = move |outcome| {
+            answered(if is_fetch && is_deaf.load(Ordering::SeqCst) { Err(PeerError::Silent) } else { outcome });
+        };
+        self.sockets.ask(to, request, Box::new(pass));
+    }
+
+    fn watch(&self, address: &Address, gone: Gone) -> Watch {
+        self.sockets.watch(address, gone)
+    }
+}
+
+/// Three brokers, of which node 1 is the only controller. Returns node 3's lane to the quorum, whose `is_deaf` holds
+/// for all of its lanes.
+async fn begin(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Arc<Tapped>) {
+    let configs = [configs, &[("broker.session.timeout.ms", "3600000")]].concat();
+    let mut cluster = Cluster::start_with(name, 3, 1, &configs);
+    cluster.wait_ready().await;
+    cluster.stop(3).await;
+    let (sockets, is_deaf) = (SocketPeers::on_demand("3".to_owned(), None), Arc::default());
+    let lane = || {
+        let sockets = sockets.beside("3".to_owned(), None);
+        Arc::new(Tapped { sockets, asked: Mutex::default(), is_deaf: Arc::clone(&is_deaf) })
+    };
+    let quorum = lane();
+    let lanes = Lanes {
+        quorum: Arc::clone(&quorum) as _,
+        controller: lane(),
+        forwarded: lane(),
+        replicas: lane(),
+        transactions: lane(),
+        markers: lane(),
+        shares: lane(),
+        observation: lane(),
+        signs: lane(),
+        epochs: lane(),
+    };
+    cluster.run_in(3, Environment { lanes: Some(lanes), ..Environment::real() });
+    cluster.wait_ready().await;
+    let admin = Admin::new(crate::client(&cluster).await);
+    (cluster, admin, quorum)
+}
+
+async fn make(admin: &Admin, name: &str, replicas: &[i32]) {
+    let assignments = BTreeMap::from([(0, replicas.to_vec())]);
+    let topic = NewTopic { name: name.to_owned(), assignments, ..NewTopic::default() };
+    admin.create_topic(&topic, false).await.expect("the topic is made");
+}
+
+async fn commit(admin: &Admin, offset: i64) {
+    let committed = CommittedOffset { offset, leader_epoch: -1, metadata: String::new() };
+    let offsets = BTreeMap::from([(("t".into(), 0), committed)]);
+    admin.commit_group_offsets("g", &offsets).await.expect("it is committed");
+}
+
+/// The offset that a node tells for the group, or its error code.
+async fn committed_at(client: &Client, node: i32, require_stable: bool) -> Result<i64, i16> {
+    let request = OffsetFetchRequest { group_id: "g".into(), topics: None, require_stable, ..Default::default() };
+    let channel = client.channel(Lane::COMMON, node).await.expect("a connection");
+    let frame = channel.send(&request, 7).await.expect("an answer");
+    let response = frame.decode().expect("an OffsetFetch response");
+    response.topics.first().map(|topic| topic.partitions[0].committed_offset).ok_or(response.error_code)
+}
+
+#[tokio::test]
+async fn r05_a_deposed_coordinator_tells_no_stable_offset() {
+    depose_node_3("deposed", &[3, 1, 2], &[1, 2]).await;
+}
+
+/// Node 2 says that it does not lead, which is also what a follower of node 3 would say.
+#[tokio::test]
+async fn r05_a_node_that_has_lost_its_replica_confirms_no_coordinator() {
+    depose_node_3("moved-away", &[3, 2], &[1]).await;
+}
+
+/// Moves the offsets from the replicas `before` to those `after`, while node 3 hears nothing of it.
+async fn depose_node_3(name: &str, before: &[i32], after: &[i32]) {
+    let (_cluster, admin, lane) = begin(name, &[]).await;
+    make(&admin, "t", &[1]).await;
+    make(&admin, OFFSETS, before).await;
+    commit(&admin, 5).await;
+    assert_eq!(committed_at(admin.client(), 3, true).await, Ok(5));
+
+    lane.is_deaf.store(true, Ordering::SeqCst);
+    // A new replica cannot copy from node 3, which does not know of it. So node 3 leaves first.
+    for replicas in [&before[1..], after] {
+        let refused = admin.reassign(&[(OFFSETS.to_owned(), 0, Some(replicas.to_vec()))]).await.expect("an answer");
+        assert!(refused.is_empty(), "{refused:?}");
+    }
+    until("node 1 coordinates", async || committed_at(admin.client(), 1, true).await == Ok(5)).await;
+    commit(&admin, 9).await;
+    assert_eq!(committed_at(admin.client(), 1, true).await, Ok(9));
+    // The negative control: a plain read is answered from what node 3 believes.
+    assert_eq!(committed_at(admin.client(), 3, false).await, Ok(5));
+    assert_eq!(committed_at(admin.client(), 3, true).await, Err(ErrorCode::NotCoordinator.code()));
+}
+
+#[tokio::test]
+async fn stable_offsets_are_told_when_a_follower_has_died() {
+    let (mut cluster, admin, _) = begin("stable", &[]).await;
+    make(&admin, "t", &[1]).await;
+    make(&admin, OFFSETS, &[1, 2, 3]).await;
+    commit(&admin, 5).await;
+    cluster.kill(2).await;
+    assert_eq!(committed_at(admin.client(), 1, true).await, Ok(5));
+}
+
+/// The error code and the low watermark that node 1 answers without waiting for its followers.
+async fn delete_before(client: &Client, offset: i64) -> (i16, i64) {
+    let partitions = vec![DeleteRecordsPartition { offset, ..Default::default() }];
+    let topics = vec![DeleteRecordsTopic { name: "t".into(), partitions, ..Default::default() }];
+    let channel = client.channel(Lane::COMMON, 1).await.expect("a connection");
+    let request = DeleteRecordsRequest { topics, timeout_ms: 0, ..Default::default() };
+    let frame = channel.send(&request, 2).await.expect("an answer");
+    let response = frame.decode().expect("a DeleteRecords response");
+    let answer = &response.topics[0].partitions[0];
+    (answer.error_code, answer.low_watermark)
+}
+
+/// The second answer used to name the leader's own log start, though the next leader would show those records again.
+#[tokio::test]
+async fn i11_the_low_watermark_is_the_lowest_log_start_in_the_isr() {
+    let (_cluster, admin, lane) = begin("low-watermark", &[("replica.lag.time.max.ms", "3600000")]).await;
+    make(&admin, "t", &[1, 3]).await;
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    produce(&producer, "t", 0..9).await;
+    assert_eq!(admin.delete_records("t", 0, 2).await.expect("both replicas delete"), 2);
+    lane.is_deaf.store(true, Ordering::SeqCst);
+    assert_eq!(delete_before(admin.client(), 7).await, (ErrorCode::RequestTimedOut.code(), -1));
+    assert_eq!(delete_before(admin.client(), 1).await, (0, 2));
+    lane.is_deaf.store(false, Ordering::SeqCst);
+    until("node 3 has deleted them too", async || delete_before(admin.client(), 1).await == (0, 7)).await;
+}
+
+/// The quorum's lane has the TLS and SASL settings of the controllers' listener. Where the brokers' listener had
+/// others, every broker seemed dead, and each Metadata answer waited a second for the controller to say so.
+#[tokio::test]
+async fn signs_of_life_are_not_asked_for_with_the_settings_of_the_controllers() {
+    let (cluster, _, lane) = begin("signs", &[]).await;
+    let brokers: Vec<String> = cluster.bootstrap().split(',').map(str::to_owned).collect();
+    let client = Client::connect(&brokers[2], ClientOptions::default()).await.expect("node 3 answers");
+    until("it lists all brokers", async || client.refresh_all().await.is_ok_and(|all| all.brokers.len() == 3)).await;
+    let asked = lane.asked.lock().clone();
+    assert!(!asked.is_empty() && brokers.iter().all(|broker| !asked.contains(broker)), "{asked:?}");
+}
