@@ -9,7 +9,7 @@ use crate::client_security::ClientSecurity;
 use parking_lot::Mutex;
 use protocol::wire::{Decode, Encode, EncodeError, Reader, Request, Writer};
 use protocol::{ApiKey, frame};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 use std::marker::PhantomData;
 use std::sync::{Arc, OnceLock};
@@ -284,14 +284,53 @@ impl Drop for Watching {
     }
 }
 
+/// The requests to one node that are not sent yet.
+struct Waiting {
+    commands: mpsc::Receiver<Command>,
+    /// The oldest ones, with their deadlines; [`WAITING_MAX`] at most.
+    taken: VecDeque<(Instant, Command)>,
+}
+
+impl Waiting {
+    /// Waits until `taken` has a request; false when none will come any more.
+    async fn has_any(&mut self) -> bool {
+        !self.taken.is_empty() || self.take().await
+    }
+
+    async fn take(&mut self) -> bool {
+        let Some(command) = self.commands.recv().await else { return false };
+        self.taken.push_back((Instant::now() + command.request.timeout, command));
+        true
+    }
+
+    /// Lets requests time out while a connection is made. The kernel of a frozen process still accepts connections, so
+    /// a handshake may take far longer than they can wait.
+    async fn during<T>(&mut self, mut connecting: impl Future<Output = T> + Unpin) -> T {
+        loop {
+            let first = self.taken.iter().map(|(deadline, _)| *deadline).zip(0..).min();
+            let (deadline, at) = first.unwrap_or_else(|| (Instant::now(), 0));
+            let has_room = self.taken.len() < WAITING_MAX;
+            tokio::select! {
+                connected = &mut connecting => return connected,
+                true = self.take(), if has_room => {}
+                () = tokio::time::sleep_until(deadline), if first.is_some() => {
+                    let (_, late) = self.taken.remove(at).expect("it was found there");
+                    (late.answered)(Err(PeerError::Silent));
+                }
+            }
+        }
+    }
+}
+
 /// Sends the requests to one node over one connection, which is made again when it has ended.
-async fn serve(address: String, options: ChannelOptions, mut commands: mpsc::Receiver<Command>) {
+async fn serve(address: String, options: ChannelOptions, commands: mpsc::Receiver<Command>) {
     let mut channel: Option<Channel> = None;
     let mut said: Option<Instant> = None;
-    while let Some(Command { request, answered }) = commands.recv().await {
+    let mut waiting = Waiting { commands, taken: VecDeque::new() };
+    while waiting.has_any().await {
         let open = match channel.take().filter(|channel| !channel.is_closed()) {
             Some(open) => Ok(open),
-            None => Channel::connect(&address, options.clone()).await,
+            None => waiting.during(Channel::connect(&address, options.clone())).await,
         };
         if let Err(error) = &open
             && options.security.is_some()
@@ -302,11 +341,10 @@ async fn serve(address: String, options: ChannelOptions, mut commands: mpsc::Rec
             tracing::warn!(%error, "another node cannot be spoken to");
             said = Some(Instant::now());
         }
+        channel = open.as_ref().ok().cloned();
+        let Some((_, Command { request, answered })) = waiting.taken.pop_front() else { continue };
         let begun = match open {
-            Ok(open) => {
-                channel = Some(open.clone());
-                begin(&open, &request).await
-            }
+            Ok(open) => begin(&open, &request).await,
             Err(error) => Err(error),
         };
         match begun {

@@ -35,6 +35,7 @@ use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
 use storage::{Disk, DiskError, Log, SyncTicket, WriteAhead};
+use tokio::sync::Notify;
 
 pub use bootstrap::{feature_level, first_levels, write_bootstrap};
 pub use controller::scram_record;
@@ -103,6 +104,8 @@ pub struct MetadataQuorum {
     publisher: Publisher,
     /// The state of the raft core after its last step.
     status: ArcSwap<Status>,
+    /// Told when `status` names another leader, or none.
+    leader_changed: Notify,
     failed: OnceLock<DiskError>,
     around: Surroundings,
     node: NodeId,
@@ -147,6 +150,7 @@ impl MetadataQuorum {
             inbox: Inbox::default(),
             publisher: Publisher::new(loaded.image, subscriber),
             status: ArcSwap::from_pointee(status),
+            leader_changed: Notify::new(),
             failed: OnceLock::new(),
             around,
             node: loaded.node,
@@ -245,7 +249,12 @@ impl MetadataQuorum {
         let fence = |controller: &mut Controller, _| {
             let records = match gone {
                 Some(node) => controller.fence(node),
-                None => controller.tick(now, own),
+                None => {
+                    for node in controller.silent(now, own).map(metadata::BrokerRegistration::node) {
+                        tracing::warn!(broker = %node, "no heartbeat within its session: the broker is fenced");
+                    }
+                    controller.tick(now, own)
+                }
             };
             Ok(Decision { records, reply: () })
         };

@@ -2,7 +2,7 @@
 //! where the controller is.
 
 use crate::MetadataQuorum;
-use base::{Awaited, Clock, ErrorCode, Refusal};
+use base::{Awaited, Clock, ErrorCode, NodeId, Refusal};
 use controller::{Asked, ControllerRequest, Decision, FREE, Spend, VersionedRecord};
 use metadata::MetadataImage;
 use net::{Address, PeerError, Peers};
@@ -111,15 +111,35 @@ impl ControllerLink {
         request: &R,
         timeout: Duration,
     ) -> Result<R::Response<'static>, Refusal> {
-        let address = self.elsewhere()?;
-        let reply = way.exchange(&address, request, version, timeout, R::owned).await;
-        reply.map_err(|error| no_answer(&address, &error))
+        let (asked, address) = self.elsewhere()?;
+        tokio::select! {
+            biased;
+            reply = way.exchange(&address, request, version, timeout, R::owned) => {
+                reply.map_err(|error| no_answer(&address, &error))
+            }
+            next = self.successor_of(asked) => {
+                Err(Refusal::new(ErrorCode::NotController, format!("controller {next} has taken over from {asked}")))
+            }
+        }
     }
 
-    /// Where the active controller is, in another process.
-    fn elsewhere(&self) -> Result<Address, Refusal> {
+    /// Waits until another controller is active. Requests to a silent one end then, because the successor's sessions
+    /// have begun to run.
+    async fn successor_of(&self, asked: NodeId) -> NodeId {
+        loop {
+            let changed = self.quorum.leader_changed.notified();
+            let leader = self.quorum.status.load().leader;
+            if leader != asked && leader != NodeId::NONE {
+                return leader;
+            }
+            changed.await;
+        }
+    }
+
+    /// The active controller and its address, in another process.
+    fn elsewhere(&self) -> Result<(NodeId, Address), Refusal> {
         let status = self.quorum.status();
-        status.leader_address.ok_or_else(|| {
+        status.leader_address.map(|address| (status.leader, address)).ok_or_else(|| {
             Refusal::new(
                 ErrorCode::NotController,
                 "there is no active controller: no majority of its voters is reached",

@@ -215,7 +215,11 @@ impl MetadataQuorum {
                 }
             }
         }
-        self.status.store(super::Status::of(&inner.quorum, self.node, &inner.nodes).into());
+        let status = super::Status::of(&inner.quorum, self.node, &inner.nodes);
+        let leader = status.leader;
+        if self.status.swap(status.into()).leader != leader {
+            self.leader_changed.notify_waiters();
+        }
         Ok(())
     }
 

@@ -5,8 +5,8 @@ use crate::error::Error;
 use crate::metadata::PartitionMetadata;
 use std::collections::BTreeSet;
 
-/// A controller that has not caught up for so long is told of.
-const LAG_MAX_MS: i64 = 10_000;
+/// A controller that has not caught up for so long is told of. A healthy one fetches twice a second.
+const LAG_MAX_MS: i64 = 3_000;
 
 /// A fault of the cluster: the broker, controller or partition that has it, the reason, and what helps.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -99,3 +99,16 @@ async fn a_watch_does_not_spin_on_a_listener_that_closes_every_connection() {
     }
     assert!((1..100).contains(&connections), "{connections} connections");
 }
+
+/// The kernel of a frozen process accepts connections. Requests used to wait for the handshake, whatever their timeout.
+#[tokio::test]
+async fn a_request_times_out_while_the_handshake_goes_on_for_others() {
+    let (listener, address) = listen().await;
+    let peers: Arc<dyn Peers> = SocketPeers::new(tokio::runtime::Handle::current(), "1".to_owned());
+    let begin = |timeout| peers.begin(&address, &ApiVersionsRequest::default(), 3, timeout).expect("it fits");
+    let (patient, hasty) = (begin(TIMEOUT), begin(Duration::from_millis(1)));
+    assert_eq!(tokio::time::timeout(TIMEOUT, hasty.response(|_| ())).await, Ok(Err(PeerError::Silent)));
+    let (mut stream, _) = listener.accept().await.expect("a connection");
+    answer(&mut stream, 2).await;
+    assert_eq!(patient.response(|_| ()).await, Ok(()));
+}

@@ -144,9 +144,14 @@ impl Quorum {
             return self.campaign_for(true, out);
         }
         let deadline = self.now.plus(self.settings.timing.answer_timeout);
+        let silent = self.leader().filter(|_| matches!(self.role, Role::Follower(_)));
         self.take_role(Role::Unattached { deadline }, out);
         let mut peers = self.peers();
         peers.extend(&self.settings.bootstrap);
+        if peers.len() > 1 {
+            // The first question goes to another node: a broker has one session to find the next leader.
+            peers.retain(|peer| Some(*peer) != silent);
+        }
         self.fetch_from_any(&peers, out);
     }
 

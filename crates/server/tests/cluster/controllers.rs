@@ -4,6 +4,7 @@ use super::nodes::{Cluster, Quorum, until};
 use super::voters::{ids, quorum, until_voters_are};
 use base::{ErrorCode, NodeId};
 use client::{Admin, Client, NewTopic, QuorumDescription, QuorumReplica};
+use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use record::control::{Voter, VoterEndpoint, Voters};
 
@@ -117,4 +118,26 @@ async fn unregister(client: &Client, controller_id: i32) -> i16 {
     let channel = client.any_channel().await.expect("a connection");
     let frame = client.send(&channel, &request).await.expect("an answer");
     frame.decode().expect("an UnregisterController response").error_code
+}
+
+/// As in Apache Kafka 4.4.0. Such topics used to get the controller's defaults, and with them a single replica.
+#[tokio::test]
+async fn a_topic_that_is_made_automatically_has_the_defaults_that_its_broker_sets() {
+    let mut cluster = Cluster::of("broker-defaults", 3, Quorum::Apart, &[]);
+    cluster.wait_ready().await;
+    cluster.stop(2).await;
+    cluster.configure(&[("num.partitions", "4"), ("default.replication.factor", "2")]);
+    cluster.run(2);
+    cluster.wait_ready().await;
+    let admin = Admin::new(crate::client(&cluster).await);
+    until("both are listed", async || admin.client().refresh_all().await.is_ok_and(|all| all.brokers.len() == 2)).await;
+    for (node, name, expected) in [(2, "set", (4, 2)), (3, "unset", (1, 1))] {
+        let topics = Some(vec![MetadataRequestTopic { name: Some(name.into()), ..Default::default() }]);
+        let request = MetadataRequest { topics, allow_auto_topic_creation: true, ..Default::default() };
+        let channel = admin.client().channel(client::Lane::COMMON, node).await.expect("a connection");
+        channel.send(&request, 12).await.expect("an answer");
+        until("the topic is there", async || admin.describe_topic(name).await.is_ok()).await;
+        let partitions = admin.describe_topic(name).await.expect("it is there").partitions;
+        assert_eq!((partitions.len(), partitions[0].replicas.len()), expected, "{name}");
+    }
 }

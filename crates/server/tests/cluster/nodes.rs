@@ -93,6 +93,11 @@ impl Cluster {
         cluster
     }
 
+    /// Gives more configs to the nodes that start from now on.
+    pub(crate) fn configure(&mut self, configs: &[(&'static str, &'static str)]) {
+        self.configs.extend(configs);
+    }
+
     /// Replaces the disk of a node that does not run by an empty one.
     pub(crate) fn replace_disk(&mut self, id: i32) {
         let quorum = self.quorum;

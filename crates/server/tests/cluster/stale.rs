@@ -1,4 +1,4 @@
-//! Node 3 serves clients but hears no news: what it still believes must not reach them as fact.
+//! A node serves clients but hears no news: what it still believes must not reach them as fact.
 
 use super::nodes::{Cluster, until};
 use crate::produce;
@@ -7,12 +7,14 @@ use client::{Admin, Client, ClientOptions, CommittedOffset, Lane, NewTopic, Prod
 use net::{Address, Answered, Gone, Outbound, PeerError, Peers, SocketPeers, Watch};
 use parking_lot::Mutex;
 use protocol::ApiKey;
+use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use server::{Environment, Lanes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use tokio::sync::mpsc;
 
 const OFFSETS: &str = "__consumer_offsets";
 
@@ -22,11 +24,16 @@ struct Tapped {
     sockets: Arc<SocketPeers>,
     asked: Mutex<BTreeSet<String>>,
     is_deaf: Arc<AtomicBool>,
+    /// Takes the next forwarded request, which then gets no answer.
+    frozen: Arc<Mutex<Option<mpsc::Sender<Answered>>>>,
 }
 
 impl Peers for Tapped {
     fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
         self.asked.lock().insert(to.to_string());
+        if let Some(frozen) = self.frozen.lock().take_if(|_| request.key == ApiKey::Envelope) {
+            return frozen.try_send(answered).expect("the test waits for it");
+        }
         let (is_fetch, is_deaf) = (request.key == ApiKey::Fetch, Arc::clone(&self.is_deaf));
         let pass = move |outcome| {
             answered(if is_fetch && is_deaf.load(Ordering::SeqCst) { Err(PeerError::Silent) } else { outcome });
@@ -39,17 +46,29 @@ impl Peers for Tapped {
     }
 }
 
-/// Three brokers, of which node 1 is the only controller. Returns node 3's lane to the quorum, whose `is_deaf` holds
-/// for all of its lanes.
+/// Three brokers, of which node 1 is the only controller and node 3 is tapped.
 async fn begin(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Arc<Tapped>) {
     let configs = [configs, &[("broker.session.timeout.ms", "3600000")]].concat();
     let mut cluster = Cluster::start_with(name, 3, 1, &configs);
     cluster.wait_ready().await;
-    cluster.stop(3).await;
-    let (sockets, is_deaf) = (SocketPeers::on_demand("3".to_owned(), None), Arc::default());
+    let lane = tap(&mut cluster, 3).await;
+    let admin = Admin::new(crate::client(&cluster).await);
+    (cluster, admin, lane)
+}
+
+/// Starts a node again, with tapped lanes. Returns the one to the quorum; its faults hold for all of them.
+async fn tap(cluster: &mut Cluster, node: i32) -> Arc<Tapped> {
+    cluster.stop(node).await;
+    let sockets = SocketPeers::on_demand(node.to_string(), None);
+    let (is_deaf, frozen) = (Arc::default(), Arc::default());
     let lane = || {
-        let sockets = sockets.beside("3".to_owned(), None);
-        Arc::new(Tapped { sockets, asked: Mutex::default(), is_deaf: Arc::clone(&is_deaf) })
+        let sockets = sockets.beside(node.to_string(), None);
+        Arc::new(Tapped {
+            sockets,
+            asked: Mutex::default(),
+            is_deaf: Arc::clone(&is_deaf),
+            frozen: Arc::clone(&frozen),
+        })
     };
     let quorum = lane();
     let lanes = Lanes {
@@ -64,10 +83,9 @@ async fn begin(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster
         signs: lane(),
         epochs: lane(),
     };
-    cluster.run_in(3, Environment { lanes: Some(lanes), ..Environment::real() });
+    cluster.run_in(node, Environment { lanes: Some(lanes), ..Environment::real() });
     cluster.wait_ready().await;
-    let admin = Admin::new(crate::client(&cluster).await);
-    (cluster, admin, quorum)
+    quorum
 }
 
 async fn make(admin: &Admin, name: &str, replicas: &[i32]) {
@@ -171,4 +189,25 @@ async fn signs_of_life_are_not_asked_for_with_the_settings_of_the_controllers() 
     until("it lists all brokers", async || client.refresh_all().await.is_ok_and(|all| all.brokers.len() == 3)).await;
     let asked = lane.asked.lock().clone();
     assert!(!asked.is_empty() && brokers.iter().all(|broker| !asked.contains(broker)), "{asked:?}");
+}
+
+/// A heartbeat that waited for a frozen controller used to cost a healthy broker its session with the next one.
+#[tokio::test]
+async fn a_request_to_a_frozen_controller_goes_to_its_successor() {
+    let mut cluster = Cluster::start_with("frozen", 4, 3, &[]);
+    cluster.wait_ready().await;
+    let lane = tap(&mut cluster, 4).await;
+    let address = cluster.bootstrap().rsplit(',').next().expect("four addresses").to_owned();
+    let client = Client::connect(&address, ClientOptions::default()).await.expect("node 4 answers");
+    let active = Admin::new(client.clone()).describe_quorum().await.expect("an answer").leader_id;
+    let (frozen, mut unanswered) = mpsc::channel(1);
+    *lane.frozen.lock() = Some(frozen);
+    let topic = CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
+    let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
+    let channel = client.any_channel().await.expect("a connection");
+    let asked = channel.start(&request, 7, crate::PATIENCE).await.expect("it is sent");
+    let _never_answered = unanswered.recv().await;
+    cluster.kill(active).await;
+    let frame = asked.response().await.expect("an answer");
+    assert_eq!(frame.decode().expect("a CreateTopics response").topics[0].error_code, 0);
 }

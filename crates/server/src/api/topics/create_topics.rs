@@ -62,8 +62,8 @@ pub(crate) struct AutoCreated {
     pub(crate) code: ErrorCode,
 }
 
-/// Makes the topics that a Metadata request found missing, with the node's default partition count and replication
-/// factor.
+/// Makes the topics that a Metadata request found missing, with the partition count and replication factor that this
+/// broker's file sets. Where it sets none, the controller's defaults apply.
 pub(crate) async fn create_missing(broker: &Arc<Broker>, caller: &Caller, names: &[String]) -> Vec<AutoCreated> {
     let (names, denied): (Vec<&String>, Vec<&String>) = names.iter().partition(|name| may_create(caller, name).is_ok());
     let code = ErrorCode::TopicAuthorizationFailed;
@@ -71,10 +71,11 @@ pub(crate) async fn create_missing(broker: &Arc<Broker>, caller: &Caller, names:
     if names.is_empty() {
         return denied;
     }
+    let (config, is_set) = (&broker.config, |name| broker.config.set.contains_key(name));
     let topics = names.iter().map(|name| CreatableTopic {
         name: Cow::Owned((*name).clone()),
-        num_partitions: -1,
-        replication_factor: -1,
+        num_partitions: if is_set("num.partitions") { config.num_partitions } else { -1 },
+        replication_factor: if is_set("default.replication.factor") { config.default_replication_factor } else { -1 },
         ..CreatableTopic::default()
     });
     let request = CreateTopicsRequest { topics: topics.collect(), ..CreateTopicsRequest::default() };
