@@ -384,6 +384,10 @@ impl Log {
         if self.must_roll(now, header)? {
             self.roll_at(self.log_end)?;
         }
+        if header.base_offset > self.log_end && !self.active().segment.can_hold(header.last_offset()) {
+            // The leader's cleaner has left a gap that is wider than a segment's 32-bit relative offsets.
+            self.roll_at(header.base_offset)?;
+        }
         // R04: the epoch's start is known after a crash, from the file or from its first record.
         let is_new = self.epochs.assign(header.leader_epoch, header.base_offset);
         self.epochs_dirty |= std::mem::take(&mut self.epoch_pending) || is_new;
@@ -473,10 +477,16 @@ impl Log {
 
     fn roll_at(&mut self, base: Offset) -> Result<(), DiskError> {
         self.touched = true;
-        let disk = Arc::clone(&self.disk);
+        let (disk, may_have_holes) = (Arc::clone(&self.disk), self.may_lack_records_before(base));
         let Active { segment, folder } = self.active();
         segment.flush_indexes(disk.as_ref(), folder, true)?;
         let rolled = segment.base;
+        if may_have_holes {
+            // R20: if a power cut kept the next segment and took the end of this one, recovery could not tell that hole
+            // from the cleaner's. So this segment is on disk before the next one exists.
+            let synced = segment.file(disk.as_ref(), folder)?.sync_data();
+            synced.map_err(DiskError::at("sync", || folder.file(rolled, "log")))?;
+        }
         self.store_producers(base)?;
         self.sync_indexes_of(rolled);
         let segment = Segment::create(disk.as_ref(), &self.folder, base)?;

@@ -54,11 +54,11 @@ impl Log {
         Ok(Some(SyncTicket { writes, dirs, up_to: self.log_end, cuts: self.cuts, dir_cuts, key, gives_way: false }))
     }
 
-    /// Up to where the log is durable once `ticket` was committed; `None` when it was cut since, so that nobody can
-    /// say.
+    /// Up to where the log is durable once `ticket` was committed; `None` when it was cut or has failed since.
     #[must_use]
     pub fn durable_end(&self, ticket: &SyncTicket) -> Option<Offset> {
-        (ticket.cuts == self.cuts).then_some(ticket.up_to)
+        // R25: a sync of the log's own may have been told of an error in the commit's place.
+        (ticket.cuts == self.cuts && self.offline.is_none()).then_some(ticket.up_to)
     }
 
     /// Writes down what recovery would otherwise read back from the batches, and says what must be synced for that;
