@@ -298,7 +298,9 @@ impl Controller {
     /// and die together.
     #[must_use]
     pub fn tick(&self, now: Monotonic, own: NodeId) -> Vec<VersionedRecord> {
-        let gone: Vec<&BrokerRegistration> = self.silent(now, own).collect();
+        let ended = self.sessions.iter().filter(|(node, until)| **until <= now && **node != own);
+        let serving = ended.filter_map(|(node, _)| self.image.broker(*node)).filter(|broker| !broker.is_fenced());
+        let gone: Vec<&BrokerRegistration> = serving.collect();
         if gone.is_empty() {
             return Vec::new();
         }
@@ -306,12 +308,6 @@ impl Controller {
         let fencing = gone.into_iter().map(|broker| self.fencing_record(broker.node(), broker.epoch(), 1));
         // All at once: else each of them would find the others in sync.
         fencing.chain(self.without(&nodes, &[])).collect()
-    }
-
-    /// The brokers that [`Controller::tick`] would fence.
-    pub fn silent(&self, now: Monotonic, own: NodeId) -> impl Iterator<Item = &BrokerRegistration> {
-        let ended = self.sessions.iter().filter(move |(node, until)| **until <= now && **node != own);
-        ended.filter_map(|(node, _)| self.image.broker(*node)).filter(|broker| !broker.is_fenced())
     }
 
     /// UnregisterBroker: forgets a broker that does not come back.

@@ -302,6 +302,11 @@ async fn shake_hands<S>(tls: &TlsServer, stream: TcpStream, peer: &Peer, wiring:
     };
     match shaken {
         Ok(transport) => Some(transport),
+        // A controller without the brokers' certificates watches them by connections that say nothing.
+        Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
+            tracing::debug!(listener = %peer.listener, remote = %peer.remote, "closed a connection: TLS took too long");
+            None
+        }
         Err(error) => {
             if let Some(suppressed) = wiring.log.admit(tokio::time::Instant::now()) {
                 tracing::warn!(listener = %peer.listener, remote = %peer.remote, suppressed, "closed a connection: TLS failed: {}", safe(&error.to_string()));

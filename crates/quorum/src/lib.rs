@@ -249,12 +249,7 @@ impl MetadataQuorum {
         let fence = |controller: &mut Controller, _| {
             let records = match gone {
                 Some(node) => controller.fence(node),
-                None => {
-                    for node in controller.silent(now, own).map(metadata::BrokerRegistration::node) {
-                        tracing::warn!(broker = %node, "no heartbeat within its session: the broker is fenced");
-                    }
-                    controller.tick(now, own)
-                }
+                None => controller.tick(now, own),
             };
             Ok(Decision { records, reply: () })
         };

@@ -244,6 +244,8 @@ pub struct Quorum {
     now: Monotonic,
     wall: Timestamp,
     correlation: u64,
+    /// How often this node has asked another one who leads.
+    searches: usize,
     /// A candidate counts on the vote of this node, by a record that this node does not have, and lacks records that
     /// this node has. So neither can lead but this one.
     is_needed: bool,
@@ -272,6 +274,7 @@ impl Quorum {
             now: Monotonic(0),
             wall: Timestamp(0),
             correlation: 0,
+            searches: 0,
             is_needed: false,
             last_leader: None,
             settings,

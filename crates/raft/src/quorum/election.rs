@@ -138,28 +138,24 @@ impl Quorum {
     }
 
     /// Looks for a leader after the last one has stopped responding: a voter begins with a pre-vote, and an observer
-    /// fetches from a random voter or bootstrap server, whose response names the leader.
+    /// fetches from the next voter or bootstrap server, whose response names the leader.
     fn seek_leader(&mut self, out: &mut Vec<Output>) {
         if self.may_lead() {
             return self.campaign_for(true, out);
         }
         let deadline = self.now.plus(self.settings.timing.answer_timeout);
-        let silent = self.leader().filter(|_| matches!(self.role, Role::Follower(_)));
         self.take_role(Role::Unattached { deadline }, out);
         let mut peers = self.peers();
         peers.extend(&self.settings.bootstrap);
-        if peers.len() > 1 {
-            // The first question goes to another node: a broker has one session to find the next leader.
-            peers.retain(|peer| Some(*peer) != silent);
-        }
         self.fetch_from_any(&peers, out);
     }
 
-    /// Fetches from one of these nodes, whose response names the leader.
+    /// Fetches from one of these nodes, whose response names the leader. They take turns, so that a silent one does
+    /// not cost several timeouts in a row.
     fn fetch_from_any(&mut self, nodes: &[NodeId], out: &mut Vec<Output>) {
         if !nodes.is_empty() {
-            let any = usize::try_from(self.rng.below(nodes.len() as u64)).expect("it is below a length");
-            self.send_fetch(nodes[any], out);
+            self.searches = self.searches.wrapping_add(1);
+            self.send_fetch(nodes[self.searches % nodes.len()], out);
         }
     }
 

@@ -173,6 +173,7 @@ impl Quorum {
     }
 
     pub(super) fn on_fetch_response(&mut self, from: NodeId, response: FetchResponse, out: &mut Vec<Output>) {
+        let was_given_up = matches!(self.role, Role::Unattached { .. }) && response.leader == self.state.leader;
         self.learn_leader(response.epoch, response.leader, out);
         let is_leaders = response.epoch == self.state.epoch && response.leader == Some(from);
         let timing = self.settings.timing;
@@ -185,6 +186,13 @@ impl Quorum {
             *deadline = (*deadline).min(now.plus(timing.pause));
         }
         let Role::Follower(following) = &mut self.role else { return };
+        if !may_lead && is_leaders {
+            following.deadline = deadline;
+        } else if !may_lead && was_given_up {
+            // The asked voter may be about to give this leader up too. A broker has one session to find the next one,
+            // so it waits only half as long this time, unless the leader itself answers.
+            following.deadline = now.plus(timing.fetch_timeout / 2);
+        }
         if following.leader != from || following.in_flight != Some(response.correlation) {
             return;
         }

@@ -1,7 +1,7 @@
 mod simulation;
 
 use super::{Input, Output, Quorum, RequestId, Settings, Timing};
-use crate::message::{FetchRequest, Response};
+use crate::message::{FetchRequest, FetchResponse, Request, Response};
 use crate::{ElectionState, EpochEnd, LogEpochs, VoterHistory, VoterSet};
 
 use base::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, Uuid};
@@ -132,4 +132,37 @@ fn a_new_leader_tells_no_high_watermark_before_it_has_committed() {
     assert_eq!(told(&mut quorum, 11), None, "there is no news");
     quorum.step(Monotonic(0), Timestamp(5), Input::Durable(Offset(11)), &mut Vec::new());
     assert_eq!(told(&mut quorum, 11), Some(Offset(11)));
+}
+
+/// Milliseconds from the election of node 3 until an observer knows of it. Node 2 led before, and is frozen.
+fn time_to_find_the_successor(seed: u64, elected_at: i64) -> i64 {
+    let mut settings = Settings { seed, ..settings(3, false) };
+    settings.me.node = NodeId(9);
+    let first = VoterHistory::new(Offset::NONE, settings.voters.clone());
+    let state = ElectionState { epoch: LeaderEpoch(1), leader: Some(NodeId(2)), ..ElectionState::unattached(vec![]) };
+    let mut observer = Quorum::new(settings, state, LogEpochs::new(EpochEnd::NOTHING, [], Offset::ZERO), first);
+    let has_found = |millis: &i64| {
+        let (now, mut out) = (Monotonic(0).plus_millis(*millis), Vec::new());
+        let (epoch, leader) = if *millis < elected_at { (1, 2) } else { (2, 3) };
+        observer.step(now, Timestamp(0), Input::Tick, &mut out);
+        for output in out {
+            let Output::Ask { to: from @ NodeId(1 | 3), request: Request::Fetch(asked) } = output else { continue };
+            let (epoch, leader) = (LeaderEpoch(epoch), Some(NodeId(leader)));
+            let response = Response::Fetch(FetchResponse { epoch, leader, ..observer.fetch_response(&asked) });
+            observer.step(now, Timestamp(0), Input::Answered { from, response }, &mut Vec::new());
+        }
+        observer.leader() == Some(NodeId(3))
+    };
+    (0..60_000).step_by(10).find(has_found).expect("within a minute") - elected_at
+}
+
+/// The successor fences a broker that takes 3 s.
+#[test]
+fn an_observer_finds_the_successor_of_a_frozen_leader_within_half_a_session() {
+    for seed in 0..20 {
+        for elected_at in (1_500..5_000).step_by(110) {
+            let took = time_to_find_the_successor(seed, elected_at);
+            assert!(took <= 1_500, "seed {seed}, elected at {elected_at}: {took} ms");
+        }
+    }
 }

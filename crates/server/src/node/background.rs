@@ -60,7 +60,7 @@ pub(crate) fn remove_due(broker: &Broker, goes_on: &dyn Fn() -> bool) {
     }
 }
 
-/// Tells the controller where replicas are. If no active controller decides, it is told again later.
+/// Tells the controller where replicas are. It is told again at each turn until it has decided.
 async fn tell_log_dirs(broker: &Broker, request: &AssignReplicasToDirsRequest) {
     use ErrorCode::{BrokerIdNotRegistered, NotController, RequestTimedOut, StaleBrokerEpoch};
     let code = match broker.controller.ask_wherever(0, request, ASSIGN_TIMEOUT).await {
@@ -68,11 +68,11 @@ async fn tell_log_dirs(broker: &Broker, request: &AssignReplicasToDirsRequest) {
         Err(refusal) => refusal.code,
     };
     match code {
-        NotController | RequestTimedOut | StaleBrokerEpoch | BrokerIdNotRegistered => return,
-        ErrorCode::None => {}
+        NotController | RequestTimedOut | StaleBrokerEpoch | BrokerIdNotRegistered => {}
+        // UNSUPPORTED_VERSION: this `metadata.version` has no log dirs, so there is nothing to note.
+        ErrorCode::None | ErrorCode::UnsupportedVersion => broker.partitions.assignments.settle(request),
         _ => tracing::error!(?code, "the controller refused to note the log dirs of partitions"),
     }
-    broker.partitions.assignments.settle(request);
 }
 
 /// The node's housekeeping.

@@ -25,7 +25,7 @@ impl Departed {
         Self { clock, listed_for_ms, brokers: Mutex::default() }
     }
 
-    /// Follows the metadata. Must see an image before requests do.
+    /// Follows the metadata, and logs each broker that has gone. Must see an image before requests do.
     pub(crate) fn publish(&self, image: &MetadataImage) {
         let until = self.clock.monotonic().plus_millis(self.listed_for_ms);
         let mut brokers = self.brokers.lock();
@@ -34,7 +34,14 @@ impl Departed {
             _ if !broker.is_fenced() => Some((broker.node(), None)),
             known => known.map(|listed| (broker.node(), listed.or(Some(until)))),
         };
-        *brokers = image.brokers().filter_map(state).collect();
+        let now: BTreeMap<_, _> = image.brokers().filter_map(state).collect();
+        for (node, listed) in &now {
+            // A node that is alone fences itself at each stop and start.
+            if listed.is_some() && brokers.get(node) == Some(&None) && image.brokers().count() > 1 {
+                tracing::info!(broker = %node, "the broker is fenced: its process has ended, or its session");
+            }
+        }
+        *brokers = now;
     }
 
     /// Whether a broker that is fenced is still listed.

@@ -7,9 +7,11 @@ use client::{Admin, Client, ClientOptions, CommittedOffset, Lane, NewTopic, Prod
 use net::{Address, Answered, Gone, Outbound, PeerError, Peers, SocketPeers, Watch};
 use parking_lot::Mutex;
 use protocol::ApiKey;
+use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use protocol::messages::offset_fetch_request::OffsetFetchRequest;
+use protocol::wire::{Encode, Writer};
 use server::{Environment, Lanes};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -24,15 +26,25 @@ struct Tapped {
     sockets: Arc<SocketPeers>,
     asked: Mutex<BTreeSet<String>>,
     is_deaf: Arc<AtomicBool>,
-    /// Takes the next forwarded request, which then gets no answer.
-    frozen: Arc<Mutex<Option<mpsc::Sender<Answered>>>>,
+    trap: Arc<Mutex<Option<Trap>>>,
+}
+
+/// Hands the next request of an API to the test instead of sending it.
+type Trap = (ApiKey, mpsc::Sender<Answered>);
+
+impl Tapped {
+    fn catch_next(&self, key: ApiKey) -> mpsc::Receiver<Answered> {
+        let (sender, caught) = mpsc::channel(1);
+        *self.trap.lock() = Some((key, sender));
+        caught
+    }
 }
 
 impl Peers for Tapped {
     fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
         self.asked.lock().insert(to.to_string());
-        if let Some(frozen) = self.frozen.lock().take_if(|_| request.key == ApiKey::Envelope) {
-            return frozen.try_send(answered).expect("the test waits for it");
+        if let Some((_, test)) = self.trap.lock().take_if(|(key, _)| *key == request.key) {
+            return test.try_send(answered).expect("the test waits for it");
         }
         let (is_fetch, is_deaf) = (request.key == ApiKey::Fetch, Arc::clone(&self.is_deaf));
         let pass = move |outcome| {
@@ -51,24 +63,20 @@ async fn begin(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster
     let configs = [configs, &[("broker.session.timeout.ms", "3600000")]].concat();
     let mut cluster = Cluster::start_with(name, 3, 1, &configs);
     cluster.wait_ready().await;
-    let lane = tap(&mut cluster, 3).await;
+    cluster.stop(3).await;
+    let lane = run_tapped(&mut cluster, 3);
+    cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
     (cluster, admin, lane)
 }
 
-/// Starts a node again, with tapped lanes. Returns the one to the quorum; its faults hold for all of them.
-async fn tap(cluster: &mut Cluster, node: i32) -> Arc<Tapped> {
-    cluster.stop(node).await;
+/// Starts a node with tapped lanes. Returns the one to the quorum; its faults hold for all of them.
+fn run_tapped(cluster: &mut Cluster, node: i32) -> Arc<Tapped> {
     let sockets = SocketPeers::on_demand(node.to_string(), None);
-    let (is_deaf, frozen) = (Arc::default(), Arc::default());
+    let (is_deaf, trap) = (Arc::default(), Arc::default());
     let lane = || {
         let sockets = sockets.beside(node.to_string(), None);
-        Arc::new(Tapped {
-            sockets,
-            asked: Mutex::default(),
-            is_deaf: Arc::clone(&is_deaf),
-            frozen: Arc::clone(&frozen),
-        })
+        Arc::new(Tapped { sockets, asked: Mutex::default(), is_deaf: Arc::clone(&is_deaf), trap: Arc::clone(&trap) })
     };
     let quorum = lane();
     let lanes = Lanes {
@@ -84,7 +92,6 @@ async fn tap(cluster: &mut Cluster, node: i32) -> Arc<Tapped> {
         epochs: lane(),
     };
     cluster.run_in(node, Environment { lanes: Some(lanes), ..Environment::real() });
-    cluster.wait_ready().await;
     quorum
 }
 
@@ -196,12 +203,13 @@ async fn signs_of_life_are_not_asked_for_with_the_settings_of_the_controllers() 
 async fn a_request_to_a_frozen_controller_goes_to_its_successor() {
     let mut cluster = Cluster::start_with("frozen", 4, 3, &[]);
     cluster.wait_ready().await;
-    let lane = tap(&mut cluster, 4).await;
+    cluster.stop(4).await;
+    let lane = run_tapped(&mut cluster, 4);
+    cluster.wait_ready().await;
     let address = cluster.bootstrap().rsplit(',').next().expect("four addresses").to_owned();
     let client = Client::connect(&address, ClientOptions::default()).await.expect("node 4 answers");
     let active = Admin::new(client.clone()).describe_quorum().await.expect("an answer").leader_id;
-    let (frozen, mut unanswered) = mpsc::channel(1);
-    *lane.frozen.lock() = Some(frozen);
+    let mut unanswered = lane.catch_next(ApiKey::Envelope);
     let topic = CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
     let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 60_000, ..Default::default() };
     let channel = client.any_channel().await.expect("a connection");
@@ -210,4 +218,33 @@ async fn a_request_to_a_frozen_controller_goes_to_its_successor() {
     cluster.kill(active).await;
     let frame = asked.response().await.expect("an answer");
     assert_eq!(frame.decode().expect("a CreateTopics response").topics[0].error_code, 0);
+}
+
+/// The broker used to give up, and its replicas on a new disk were never let into the ISR.
+#[tokio::test]
+async fn r47_log_dirs_are_told_again_after_a_controller_could_not_write_them_down() {
+    let mut cluster = Cluster::start_with("told-again", 3, 1, &[]);
+    cluster.wait_ready().await;
+    let admin = Admin::new(crate::client(&cluster).await);
+    make(&admin, "t", &[2, 3]).await;
+    cluster.stop(3).await;
+    cluster.replace_disk(3);
+    // Without its controller node 3 tells nothing before the trap is set.
+    cluster.stop(1).await;
+    let lane = run_tapped(&mut cluster, 3);
+    let mut caught = lane.catch_next(ApiKey::AssignReplicasToDirs);
+    cluster.run(1);
+    let refusal =
+        AssignReplicasToDirsResponse { error_code: ErrorCode::KafkaStorageError.code(), ..Default::default() };
+    let mut writer = Writer::default();
+    refusal.encode(&mut writer, 0).expect("it fits its version");
+    // The replica has two things to tell at most: that it is lost, and where it is now.
+    for is_last in [false, false, true] {
+        let answered = tokio::time::timeout(crate::PATIENCE, caught.recv()).await.expect("it is told again");
+        if !is_last {
+            caught = lane.catch_next(ApiKey::AssignReplicasToDirs);
+        }
+        answered.expect("a request")(Ok(writer.buf.clone().into()));
+    }
+    cluster.wait_in_sync("t", 2).await;
 }
