@@ -96,6 +96,8 @@ enum Outcome {
     Starts,
     /// The log parts from the leader's: the newest epoch that both may have, and its end there.
     Diverges(LeaderEpoch, Offset),
+    /// The log would go on at the leader's log start, after records that the leader can no longer vouch for.
+    Unproven(Offset),
     /// The leader has nothing at this offset.
     OutOfRange,
     /// The leader has the records at this offset in tiered storage only.
@@ -324,7 +326,7 @@ impl Copier {
                 let key = (topic.topic_id, data.partition_index);
                 let Some(followed) = self.followed.get(&key) else { continue };
                 let Some(asked) = followed.asked else { continue };
-                let outcome = self.taken(&followed.partition, asked, data);
+                let outcome = self.taken(key, &followed.partition, asked, data);
                 outcomes.extend(outcome.map(|outcome| (key, asked.leader_epoch, outcome)));
             }
         }
@@ -334,22 +336,25 @@ impl Copier {
         Ok(())
     }
 
-    fn taken(&self, partition: &Arc<Partition>, asked: Copied, data: &PartitionData<'_>) -> Option<Outcome> {
+    fn taken(&self, key: Key, partition: &Arc<Partition>, asked: Copied, data: &PartitionData<'_>) -> Option<Outcome> {
         match ErrorCode::from_code(data.error_code) {
             Some(ErrorCode::None) => {}
             Some(ErrorCode::OffsetOutOfRange) => return Some(Outcome::OutOfRange),
             Some(ErrorCode::OffsetMovedToTieredStorage) => return Some(Outcome::Tiered),
             _ => return Some(Outcome::Failed),
         }
-        if data.diverging_epoch.end_offset >= 0 {
-            let (epoch, end) = (data.diverging_epoch.epoch, data.diverging_epoch.end_offset);
-            return Some(Outcome::Diverges(LeaderEpoch(epoch), Offset(end)));
+        let (high_watermark, log_start) = (Offset(data.high_watermark), Offset(data.log_start_offset));
+        let diverges_at = Some(Offset(data.diverging_epoch.end_offset)).filter(|end| end.0 >= 0);
+        if diverges_at.unwrap_or(asked.log_end) == log_start && self.is_unproven(key, partition, asked, log_start) {
+            return Some(Outcome::Unproven(log_start));
+        }
+        if let Some(end) = diverges_at {
+            return Some(Outcome::Diverges(LeaderEpoch(data.diverging_epoch.epoch), end));
         }
         let bytes: &[u8] = match &data.records {
             Records::Bytes(bytes) => bytes,
             Records::Null | Records::Spliced(_) => &[],
         };
-        let (high_watermark, log_start) = (Offset(data.high_watermark), Offset(data.log_start_offset));
         let holds_start = BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < asked.log_start);
         match partition.append_copied(asked.leader_epoch, bytes, high_watermark, log_start, self.broker.clock.wall()) {
             Ok(true) => Some(Outcome::Appended { bytes: bytes.len(), holds_start }),
@@ -383,6 +388,7 @@ impl Copier {
                     continue;
                 }
                 Outcome::Diverges(shared, end) => self.cut(&partition, epoch, (shared, end)),
+                Outcome::Unproven(start) => self.begin_at(&partition, epoch, start),
                 Outcome::OutOfRange => self.find_place(&partition, epoch).await,
                 Outcome::Tiered => self.begin_after_tiers(key, &partition, epoch).await,
                 Outcome::Failed => Err(None),

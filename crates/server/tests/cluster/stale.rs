@@ -3,7 +3,7 @@
 use super::nodes::{Cluster, until};
 use crate::produce;
 use base::ErrorCode;
-use client::{Admin, Client, ClientOptions, CommittedOffset, Lane, NewTopic, Producer, ProducerOptions};
+use client::{Acks, Admin, Client, ClientOptions, CommittedOffset, Lane, NewTopic, Producer, ProducerOptions, ToSend};
 use net::{Address, Answered, Gone, Outbound, PeerError, Peers, SocketPeers, Watch};
 use parking_lot::Mutex;
 use protocol::ApiKey;
@@ -184,6 +184,53 @@ async fn i11_the_low_watermark_is_the_lowest_log_start_in_the_isr() {
     assert_eq!(delete_before(admin.client(), 1).await, (0, 2));
     lane.is_deaf.store(false, Ordering::SeqCst);
     until("node 3 has deleted them too", async || delete_before(admin.client(), 1).await == (0, 7)).await;
+}
+
+/// The leader has forgotten the epochs of its deleted records, so it cannot say where such a log diverged. The follower
+/// used to keep its own records up to the leader's log start, whether it ended there or was cut there.
+#[tokio::test]
+async fn i5_a_follower_keeps_no_uncommitted_records_below_the_leaders_log_start() {
+    let (mut cluster, admin, lane) = begin("diverged-below", &[("min.insync.replicas", "1")]).await;
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    let hasty = ProducerOptions { acks: Acks::Leader, idempotent: false, ..ProducerOptions::default() };
+    let hasty = Producer::new(admin.client().clone(), hasty).await.expect("a producer");
+    let topics = [("ends-there", 2), ("ends-later", 3)];
+    for (topic, _) in topics {
+        make(&admin, topic, &[2, 3]).await;
+        produce(&producer, topic, 0..1).await;
+    }
+    lane.is_deaf.store(true, Ordering::SeqCst);
+    for (topic, uncommitted) in topics {
+        for value in 100..100 + uncommitted {
+            let written = || cluster.log_bytes(2, &format!("{topic}-0"));
+            let before = written();
+            produce(&hasty, topic, value..value + 1).await;
+            until("the record has left the leader's buffer", async || written() > before).await;
+        }
+    }
+    cluster.kill(2).await;
+    lane.is_deaf.store(false, Ordering::SeqCst);
+    for (topic, _) in topics {
+        // Only an active segment of 1 MiB or more is removed with its records.
+        let value = vec![0; 600_000];
+        for _ in 1..3 {
+            let record = ToSend { partition: Some(0), value: Some(&value), ..ToSend::default() };
+            producer.send(topic, &record).await.expect("it is taken").wait().await.expect("it is confirmed");
+        }
+        assert_eq!(admin.delete_records(topic, 0, 3).await.expect("node 3 deletes them"), 3);
+        until("their segment is removed", async || cluster.log_bytes(3, &format!("{topic}-0")) == 0).await;
+        produce(&producer, topic, 3..6).await;
+    }
+    cluster.run(2);
+    for (topic, _) in topics {
+        cluster.wait_in_sync(topic, 2).await;
+        let bytes = |node| cluster.log_bytes(node, &format!("{topic}-0"));
+        assert_eq!(bytes(2), bytes(3), "{topic}");
+    }
+    cluster.kill(3).await;
+    for (topic, _) in topics {
+        assert_eq!(crate::consume(admin.client(), topic, 3).await, [3, 4, 5]);
+    }
 }
 
 /// The quorum's lane has the TLS and SASL settings of the controllers' listener. Where the brokers' listener had

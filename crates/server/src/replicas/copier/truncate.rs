@@ -6,7 +6,7 @@
 use super::{Copier, PATIENCE};
 use crate::broker::broker_config;
 use crate::node::checkpoint;
-use crate::partitions::partition::Partition;
+use crate::partitions::partition::{Copied, Partition};
 use crate::replicas::{Key, address_of};
 use crate::tiers::StateAfter;
 use base::{ErrorCode, LeaderEpoch, Offset, Refusal};
@@ -59,11 +59,38 @@ impl Copier {
             return self.cut(partition, epoch, (copied.last_epoch, end));
         }
         if copied.log_end < start {
-            partition.prepare_cut(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
-            self.checkpoint(partition, RECOVERY_POINT)?;
-            partition.begin_at(epoch, start)?;
+            self.begin_at(partition, epoch, start)?;
         }
         Ok(())
+    }
+
+    /// Whether this log may have records before the leader's log `start` that were never committed. A leader forgets
+    /// the epochs of deleted segments, and says of every older epoch that it ended at `start`. Such records would be
+    /// shown here until the log start follows, and their producers and open transactions would be remembered.
+    pub(super) fn is_unproven(&self, key: Key, partition: &Partition, asked: Copied, start: Offset) -> bool {
+        // Records of the current epoch have come from this leader.
+        if asked.last_epoch == asked.leader_epoch || asked.log_start >= start {
+            return false;
+        }
+        // A replica that may be elected has every committed record, and only committed records are deleted.
+        let is_electable = {
+            let image = self.broker.quorum.borrowed_image();
+            let known = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1));
+            known.is_some_and(|known| known.isr.iter().chain(&known.elr).any(|node| *node == self.broker.node_id))
+        };
+        !is_electable && partition.checkpoints().high_watermark < start
+    }
+
+    /// Empties the log, which goes on at `start`.
+    pub(super) fn begin_at(
+        &self,
+        partition: &Partition,
+        epoch: LeaderEpoch,
+        start: Offset,
+    ) -> Result<(), Option<Refusal>> {
+        partition.prepare_cut(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
+        self.checkpoint(partition, RECOVERY_POINT)?;
+        Ok(partition.begin_at(epoch, start)?)
     }
 
     /// Begins after what tiered storage holds: where the leader's disk begins, or where the store ends
