@@ -315,6 +315,12 @@ impl Between {
         way.1 != FORWARDED && self.late.len() < LATE_MAX
     }
 
+    /// Whether a request that a machine has forwarded is still on its way to the controller.
+    pub(crate) fn is_forwarding(&self, at: usize) -> bool {
+        let mut lines = self.lines.iter().filter(|(way, _)| (way.0, way.1) == (at, FORWARDED));
+        lines.any(|(_, line)| line.link.as_ref().is_some_and(Link::has_frame))
+    }
+
     /// Sends what the nodes have handed over, and tells them of what has become of it by now.
     pub(crate) fn go_on(&mut self, now: Monotonic, machines: &mut [Machine]) {
         let is_over = |line: &Line| line.asked.iter().any(|asked| asked.until <= now);

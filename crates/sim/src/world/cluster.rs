@@ -132,6 +132,10 @@ impl World {
             // The administrator goes on with the node that it has asked: another one may know less.
             let home = self.home.filter(|home| client == ADMIN && self.routes[client].to(*home).is_some());
             let at = home.unwrap_or(at);
+            // Its barrier would overtake a change that the last node has sent on, and prove nothing.
+            if client == ADMIN && self.home.is_some_and(|last| last != at && self.between.is_forwarding(last)) {
+                return None;
+            }
             self.home = if client == ADMIN { Some(at) } else { self.home };
             return Some(at);
         }
