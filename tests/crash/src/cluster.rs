@@ -30,6 +30,8 @@ pub enum Blow {
     Cut(Cut),
     /// Its power is cut.
     PowerCut(volume::Cut),
+    /// Its file system fails every call, and the process runs on until it is revived.
+    DiskFailure,
     /// The power of all nodes is cut at once.
     Outage(volume::Cut),
 }
@@ -135,6 +137,7 @@ impl<'a> Cluster<'a> {
                 return member.running.take().map_or(Ok(()), terminate);
             }
             (Blow::PowerCut(cut) | Blow::Outage(cut), _) => return cut_power(std::slice::from_mut(member), cut),
+            (Blow::DiskFailure, _) => member.volume()?.cut(JournalLost, &[])?,
             (Blow::Pause, _) => running.pause()?,
             (Blow::Cut(cut), Some(network)) => network.cut(at, cut)?,
             (Blow::Cut(_), None) => return fail("only a machine of its own can be cut off"),
@@ -149,6 +152,7 @@ impl<'a> Cluster<'a> {
             match (member.away.take(), &member.running, &self.network) {
                 (Some(Blow::Cut(_)), _, Some(network)) => network.heal(at)?,
                 (Some(Blow::Pause), Some(running), _) => running.go_on()?,
+                (Some(Blow::DiskFailure), ..) => member.remount()?,
                 _ => {}
             }
             if member.running.is_none() {
@@ -228,10 +232,8 @@ fn terminate(node: Running) -> Result<(), Fault> {
 fn cut_power(members: &mut [Member], cut: volume::Cut) -> Result<(), Fault> {
     members.iter().filter_map(|member| member.running.as_ref()).try_for_each(Running::pause)?;
     for member in members {
-        let Some(volume) = &member.volume else { return fail("a power cut needs a volume") };
-        volume.cut(cut, &[])?;
-        member.running.take().map_or(Ok(()), Running::kill)?;
-        volume.remount()?;
+        member.volume()?.cut(cut, &[])?;
+        member.remount()?;
     }
     Ok(())
 }
@@ -246,6 +248,16 @@ fn batches_in(folder: &Path) -> Result<Vec<u8>, Fault> {
 }
 
 impl Member {
+    fn volume(&self) -> Result<&Volume, Fault> {
+        self.volume.as_ref().map_or_else(|| fail("this blow needs a volume"), Ok)
+    }
+
+    /// Kills the process, and mounts what its disk has kept.
+    fn remount(&mut self) -> Result<(), Fault> {
+        self.running.take().map_or(Ok(()), Running::kill)?;
+        self.volume()?.remount()
+    }
+
     fn connect(&self) -> Option<Connection> {
         // A node that is away would be waited for.
         let is_there = self.running.is_some() && self.away.is_none();

@@ -29,6 +29,7 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("a_cluster_under_load_survives_rolling_restarts", replicated::restarts),
     ("a_cluster_under_load_survives_cut_links_and_pauses", replicated::cuts),
     ("a_cluster_under_load_survives_power_cuts", replicated::power_cuts),
+    ("a_cluster_under_load_survives_failing_disks", replicated::disk_failures),
     ("negative_control_replicas_in_memory_do_not_survive_an_outage", replicated::in_memory),
     ("what_is_read_is_written_once_whatever_is_killed", once::whatever_is_killed),
     ("what_is_read_is_written_once_whoever_is_cut_off", once::whoever_is_cut_off),

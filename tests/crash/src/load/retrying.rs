@@ -139,9 +139,10 @@ impl Retrying {
                 world.gate.acked(done.count);
             } else if lane.suspended {
                 // Batches that follow a refused one are refused too, and are sent again with it.
-            } else if error == STORAGE_ERROR {
+            } else if error == STORAGE_ERROR && !world.is_cluster() {
                 lane.suspended = true;
-            } else if TRANSIENT.contains(&error) {
+            } else if error == STORAGE_ERROR || TRANSIENT.contains(&error) {
+                // The next connection goes to the partition's next leader.
                 failed = Some(error);
                 lane.suspended = true;
             } else {

@@ -41,6 +41,11 @@ pub(super) fn power_cuts(scene: &Scene<'_>, options: &Options) -> Result<(), Fau
     storm(scene, options, Own::Volume, &POWER_CUTS, 2)
 }
 
+/// I1, I10. The first disk to fail is the leader's.
+pub(super) fn disk_failures(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+    storm(scene, options, Own::Volume, &[Blow::DiskFailure], 2)
+}
+
 /// Under Kafka's rule acks=all is answered from memory. The checker must miss records after an outage then.
 pub(super) fn in_memory(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     let mut life = Life::begin(Cluster::start(scene, Own::Volume)?, "pagecache", options.seed)?;
