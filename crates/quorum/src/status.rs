@@ -19,6 +19,8 @@ pub struct Status {
     pub kraft_version: i16,
     /// Everything below is committed.
     pub high_watermark: Offset,
+    /// The end of this node's own log.
+    pub log_end: Offset,
     /// Itself among them.
     pub voters: Vec<ReplicaStatus>,
     /// The other replicas, as far as this node leads.
@@ -70,6 +72,7 @@ impl Status {
             epoch: quorum.epoch(),
             kraft_version: quorum.voter_history().latest().kraft_version,
             high_watermark: quorum.high_watermark(),
+            log_end: quorum.log_end(),
             voters: voters.collect(),
             observers: observers.map(|(node, state)| seen(*node, state.directory_id, state.log_end)).collect(),
         }

@@ -3,6 +3,7 @@
 
 mod branches;
 mod candidates;
+mod committed;
 mod groups;
 mod jumps;
 mod ledger;
@@ -16,6 +17,7 @@ pub use branches::{BRANCHES, Branch, Reached};
 
 pub(crate) use branches::Branches;
 pub(crate) use candidates::Candidates;
+pub(crate) use committed::Committed;
 pub(crate) use groups::{Groups, Handle};
 pub(crate) use jumps::Jumps;
 pub(crate) use ledger::{Entry, Ledger};
@@ -24,7 +26,8 @@ pub(crate) use replicas::Replicas;
 pub(crate) use shares::{Asked, LOCK_MS, Shares};
 pub(crate) use topics::{Change, Topic, Topics};
 
-use base::Uuid;
+use crate::world::LEDGER;
+use base::{NodeId, Uuid};
 use server::{PartitionView, SteppedNode};
 use std::collections::BTreeMap;
 
@@ -42,6 +45,7 @@ pub(crate) struct Model {
     pub(crate) ledger: Ledger,
     pub(crate) shares: Shares,
     pub(crate) replicas: Replicas,
+    pub(crate) committed: Committed,
     candidates: Candidates,
     /// With several nodes: the situations that came about.
     pub(crate) branches: Branches,
@@ -298,6 +302,21 @@ impl Model {
         }
         (self.seen.controllers, self.seen.leaders) = self.replicas.elections();
         self.seen.reached = self.branches.reached;
+    }
+
+    /// Checks what a node takes for committed against what all nodes have, after a step.
+    pub(crate) fn look_at_committed(&mut self, node: NodeId, views: &[PartitionView], quorum: quorum::Status) {
+        let has_cut = self.committed.look_at_quorum(node, quorum);
+        self.branches.reached.note_if(has_cut == Ok(true), Branch::MetadataCut);
+        self.check(has_cut.map(drop));
+        for view in views.iter().filter(|view| !view.is_offline) {
+            // A replica that has copied a compacted log does not know the epochs of its gaps.
+            let is_compacted = view.partition.topic.starts_with("__") || *view.partition.topic == *LEDGER;
+            let Some(epoch) = view.committed_epoch.filter(|_| !is_compacted) else { continue };
+            let key = (view.topic_id, view.partition.partition.0);
+            let found = self.committed.look_at_replica(key, view.high_watermark, epoch);
+            self.check(found.map_err(|what| format!("{} on node {node}: {what}", view.partition)));
+        }
     }
 
     /// Checks a node's replicas against the newest metadata, after a step.

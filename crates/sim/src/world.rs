@@ -301,7 +301,9 @@ impl World {
         match self.machines.len() {
             1 => self.model.look_inside(&views),
             _ => {
-                self.model.look_at_replicas(at, &views, &node.quorum());
+                let quorum = node.quorum();
+                self.model.look_at_replicas(at, &views, &quorum);
+                self.model.look_at_committed(base::NodeId(at as i32 + 1), &views, quorum);
                 self.model.look_at_candidate(at, node, &views, machine.was_wiped);
                 self.model.branches.look_at_metadata(at, node.metadata());
             }

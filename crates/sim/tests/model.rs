@@ -1,13 +1,21 @@
 //! Parts of the model by themselves. They are compiled in here: the library has no unit tests, which would build all
 //! of it a second time.
 
+#[path = "../src/model/committed.rs"]
+mod committed;
 #[path = "../src/model/jumps.rs"]
 mod jumps;
 #[path = "../src/model/transcript.rs"]
 mod transcript;
 
+use base::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
+use committed::Committed;
 use jumps::Jumps;
+use quorum::{ReplicaStatus, Status};
 use transcript::{Source, Transcript};
+
+/// A topic id and a partition, as the model has it.
+type Key = (Uuid, i32);
 
 #[test]
 fn a_jump_ahead_counts_after_it_is_taken_back_and_a_jump_back_does_not() {
@@ -31,4 +39,59 @@ fn negative_control_lost_doubled_and_reordered_records_are_anomalies_of_a_transc
     assert!(judged(&[]).unwrap_err().contains("Lost"));
     assert!(judged(&[(0, 7), (1, 7)]).unwrap_err().contains("Duplicate"));
     assert!(judged(&[(0, 7), (1, 9), (2, 8)]).unwrap_err().contains("Reordered"));
+}
+
+#[test]
+fn i5_a_committed_record_of_another_epoch_is_found_out() {
+    let mut committed = Committed::default();
+    let looks = [(6, 0), (20, 1), (20, 0), (23, 0), (10, 2), (16, 0)];
+    let found = looks.map(|(end, epoch)| committed.look_at_replica((Uuid(1), 0), Offset(end), LeaderEpoch(epoch)));
+    assert_eq!(found.map(|found| found.is_ok()), [true, true, false, false, false, true]);
+}
+
+/// Of three voters, the one whose id is the epoch leads.
+fn status(epoch: i32, high_watermark: i64, log_end: i64) -> Status {
+    let voter = |node| ReplicaStatus {
+        node: NodeId(node),
+        directory_id: Uuid::ZERO,
+        log_end_offset: Offset::ZERO,
+        last_fetch: Timestamp::NONE,
+        last_caught_up: Timestamp::NONE,
+        address: None,
+    };
+    Status {
+        leader: NodeId(epoch),
+        leader_address: None,
+        epoch: LeaderEpoch(epoch),
+        kraft_version: 0,
+        high_watermark: Offset(high_watermark),
+        log_end: Offset(log_end),
+        voters: (1..=3).map(voter).collect(),
+        observers: Vec::new(),
+    }
+}
+
+#[test]
+fn i9_each_breach_by_a_quorum_is_found_out() {
+    for (node, next, breach) in [
+        (1, status(0, 5, 9), "goes back"),
+        (1, status(1, 4, 9), "goes back"),
+        (1, status(1, 6, 9), "commits 6"),
+        (3, status(3, 0, 4), "ends at 4"),
+    ] {
+        let mut committed = Committed::default();
+        assert_eq!(committed.look_at_quorum(NodeId(2), status(1, 0, 5)), Ok(false));
+        assert_eq!(committed.look_at_quorum(NodeId(1), status(1, 5, 9)), Ok(false));
+        let found = committed.look_at_quorum(NodeId(node), next);
+        assert!(found.as_ref().is_err_and(|what| what.contains(breach)), "{found:?}");
+    }
+}
+
+#[test]
+fn a_cut_is_told_and_a_restart_may_forget_the_high_watermark() {
+    let mut committed = Committed::default();
+    assert_eq!(committed.look_at_quorum(NodeId(3), status(1, 5, 9)), Ok(false));
+    assert_eq!(committed.look_at_quorum(NodeId(3), status(2, 5, 7)), Ok(true));
+    committed.ended(NodeId(3));
+    assert_eq!(committed.look_at_quorum(NodeId(3), status(2, 0, 6)), Ok(false));
 }

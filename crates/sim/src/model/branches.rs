@@ -37,6 +37,8 @@ pub enum Branch {
     TailLost,
     /// R13: a follower empties its log and begins anew.
     BegunAnew,
+    /// R14: a node cuts its metadata log.
+    MetadataCut,
     /// R15: the active controller's node ends, and starts again in the epoch that it led.
     ControllerRestarted,
     /// R16: the active controller gives up while its node goes on.
@@ -50,7 +52,7 @@ pub enum Branch {
 }
 
 /// All of them, in order.
-pub const BRANCHES: [Branch; 17] = [
+pub const BRANCHES: [Branch; 18] = [
     Branch::StaleWatermarkLeads,
     Branch::EpochMissed,
     Branch::EpochWithoutRecords,
@@ -63,6 +65,7 @@ pub const BRANCHES: [Branch; 17] = [
     Branch::EligibleLeads,
     Branch::TailLost,
     Branch::BegunAnew,
+    Branch::MetadataCut,
     Branch::ControllerRestarted,
     Branch::ControllerResigned,
     Branch::LeaderRemoved,

@@ -221,6 +221,7 @@ impl World {
         }
         self.machines[at].stages.iter_mut().for_each(|stage| *stage = Stage::Idle);
         self.model.branches.ended(at, is_dark);
+        self.model.committed.ended(base::NodeId(at as i32 + 1));
         self.between.ended(at, is_dark);
     }
 

@@ -171,6 +171,8 @@ pub struct PartitionView {
     pub last_stable: Offset,
     /// The end of what readers see.
     pub high_watermark: Offset,
+    /// The leader epoch of the record before the high watermark; `None` when that is deleted.
+    pub committed_epoch: Option<LeaderEpoch>,
     /// The offset that the next record gets.
     pub log_end: Offset,
     /// Up to where the log is on disk.
@@ -193,12 +195,15 @@ impl Partition {
     /// Its offsets, as an onlooker sees them.
     pub(crate) fn view(&self, topic_id: Uuid) -> PartitionView {
         let state = self.lock();
+        let last_committed =
+            Some(Offset(state.replica.high_watermark().0 - 1)).filter(|last| *last >= state.log.log_start());
         PartitionView {
             partition: self.tp.clone(),
             topic_id,
             log_start: state.log.log_start(),
             last_stable: state.last_stable_offset(),
             high_watermark: state.replica.high_watermark(),
+            committed_epoch: last_committed.and_then(|last| state.log.epochs().epoch_of(last)),
             log_end: state.log.log_end(),
             recovery_point: state.log.recovery_point(),
             is_offline: state.log.offline().is_some(),

@@ -1,0 +1,73 @@
+//! Committed records are the same on all nodes and stay committed, in partitions (I5) and in the metadata log (I9).
+
+use super::Key;
+use base::{LeaderEpoch, NodeId, Offset};
+use quorum::Status;
+use std::collections::BTreeMap;
+
+/// The records that nodes have taken for committed.
+#[derive(Debug, Default)]
+pub(crate) struct Committed {
+    /// For each high watermark that a replica had, the leader epoch of the record before it.
+    epochs: BTreeMap<Key, BTreeMap<Offset, LeaderEpoch>>,
+    /// The quorum as each running node saw it last.
+    statuses: BTreeMap<NodeId, Status>,
+    /// The furthest end that each node's metadata log has had.
+    furthest: BTreeMap<NodeId, Offset>,
+    /// The highest high watermark of the metadata log, and the epoch in which it was first seen.
+    metadata: (Offset, LeaderEpoch),
+}
+
+impl Committed {
+    /// Checks a replica whose last committed record ends at `end` and is of `epoch`. Logs that have the same epoch at
+    /// an offset have the same records up to there.
+    pub(crate) fn look_at_replica(&mut self, key: Key, end: Offset, epoch: LeaderEpoch) -> Result<(), String> {
+        let known = self.epochs.entry(key).or_default();
+        if known.get(&end) == Some(&epoch) {
+            return Ok(());
+        }
+        let newer_before = known.range(..=end).next_back().filter(|(_, other)| **other > epoch);
+        let older_after = known.range(end..).next().filter(|(_, other)| **other < epoch);
+        if let Some((at, other)) = newer_before.or(older_after) {
+            return Err(format!("I5: committed records end with epoch {epoch} at {end}, and with {other} at {at}"));
+        }
+        known.insert(end, epoch);
+        Ok(())
+    }
+
+    /// Checks a node's view of the quorum. Returns whether it has cut its metadata log since the last look.
+    pub(crate) fn look_at_quorum(&mut self, node: NodeId, now: Status) -> Result<bool, String> {
+        let Status { epoch, high_watermark, log_end, .. } = now;
+        let furthest = self.furthest.entry(node).or_insert(log_end);
+        *furthest = log_end.max(*furthest);
+        let before = self.statuses.remove(&node).unwrap_or_else(|| now.clone());
+        if epoch < before.epoch || high_watermark < before.high_watermark {
+            let was = format!("epoch {} and high watermark {}", before.epoch, before.high_watermark);
+            return Err(format!("I9: node {node} goes back from {was} to {epoch} and {high_watermark}"));
+        }
+        let (committed, committed_in) = self.metadata;
+        if now.leader == node && epoch >= committed_in && log_end < committed {
+            return Err(format!("I9: node {node} leads a log that ends at {log_end}, and {committed} was committed"));
+        }
+        if now.leader == node && high_watermark > committed {
+            // The voters may have changed in the same step. At a run's first look the others are not known yet.
+            let is_backed = self.has_majority(&before, high_watermark) || self.has_majority(&now, high_watermark);
+            if high_watermark > before.high_watermark && !is_backed {
+                return Err(format!("I9: node {node} commits {high_watermark}, and logs end at {:?}", self.furthest));
+            }
+            self.metadata = (high_watermark, epoch);
+        }
+        self.statuses.insert(node, now);
+        Ok(log_end < before.log_end)
+    }
+
+    /// A node that starts again learns anew what is committed.
+    pub(crate) fn ended(&mut self, node: NodeId) {
+        self.statuses.remove(&node);
+    }
+
+    fn has_majority(&self, status: &Status, end: Offset) -> bool {
+        let reached = status.voters.iter().filter(|voter| self.furthest.get(&voter.node) >= Some(&end));
+        reached.count() * 2 > status.voters.len()
+    }
+}
