@@ -141,7 +141,9 @@ impl Partition {
         let mut state = self.lock();
         state.check_follows(epoch)?;
         let done = state.log.truncate_fully(start);
-        self.settle_cut(state, done, replication::Replica::begin_at)
+        self.settle_cut(state, done, replication::Replica::begin_at)?;
+        tracing::info!(partition = %self.tp, %start, "the replica begins anew at the leader's log start");
+        Ok(())
     }
 
     pub(super) fn settle_cut(
