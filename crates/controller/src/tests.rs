@@ -6,6 +6,7 @@ use crate::{Controller, Decision, Settings};
 use base::{ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Uuid};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::assign_replicas_to_dirs_request::{self as assign, AssignReplicasToDirsRequest};
+use protocol::messages::begin_transaction_record::BeginTransactionRecord;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_registration_request::{BrokerRegistrationRequest, Feature, Listener};
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
@@ -87,6 +88,19 @@ impl Rig {
             })
             .collect()
     }
+}
+
+#[test]
+fn a_new_controller_aborts_the_transaction_that_its_predecessor_left_open() {
+    let mut rig = Rig::new(1);
+    rig.commit(Decision { records: vec![(BeginTransactionRecord::default().into(), 0)], reply: () });
+    let topic = CreatableTopic { name: "t".into(), num_partitions: 1, replication_factor: 1, ..Default::default() };
+    assert_eq!(rig.create(topic).0, ErrorCode::None);
+    let records = rig.controller.activation(&[]);
+    assert_eq!(records.len(), 1);
+    rig.commit(Decision { records, reply: () });
+    assert!(rig.controller.image().topics().by_name("t").is_none());
+    assert!(rig.controller.activation(&[]).is_empty());
 }
 
 fn registration(id: i32) -> BrokerRegistrationRequest<'static> {

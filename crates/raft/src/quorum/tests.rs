@@ -134,6 +134,29 @@ fn a_new_leader_tells_no_high_watermark_before_it_has_committed() {
     assert_eq!(told(&mut quorum, 11), Some(Offset(11)));
 }
 
+/// Tells a follower with ten records, five of them committed, that its log diverges at `end`. Returns its new end.
+fn diverge_at(end: i64) -> Offset {
+    let (settings, epoch, from) = (settings(3, false), LeaderEpoch(1), NodeId(2));
+    let first = VoterHistory::new(Offset::NONE, settings.voters.clone());
+    let state = ElectionState { epoch, leader: Some(from), ..ElectionState::unattached(vec![]) };
+    let log = LogEpochs::new(EpochEnd::NOTHING, [(epoch, Offset::ZERO)], Offset(10));
+    let (mut follower, mut out) = (Quorum::new(settings, state, log, first), Vec::new());
+    (follower.high_watermark, follower.durable_end) = (Offset(5), Offset(10));
+    follower.step(Monotonic(0), Timestamp(0), Input::Tick, &mut out);
+    let Some(Output::Ask { request: Request::Fetch(asked), .. }) = out.pop() else { panic!("{out:?}") };
+    let diverging = Some(EpochEnd { epoch, end: Offset(end) });
+    let response = Response::Fetch(FetchResponse { diverging, ..follower.fetch_response(&asked) });
+    follower.step(Monotonic(0), Timestamp(0), Input::Answered { from, response }, &mut out);
+    follower.log_end()
+}
+
+#[test]
+fn r14_a_follower_halts_rather_than_cut_committed_records() {
+    assert_eq!(diverge_at(5), Offset(5));
+    let halted = std::panic::catch_unwind(|| diverge_at(4)).expect_err("it halts");
+    assert!(halted.downcast_ref::<String>().is_some_and(|why| why.contains("below the high watermark 5")));
+}
+
 /// Milliseconds from the election of node 3 until an observer knows of it. Node 2 led before, and is frozen.
 fn time_to_find_the_successor(seed: u64, elected_at: i64) -> i64 {
     let mut settings = Settings { seed, ..settings(3, false) };

@@ -1,9 +1,9 @@
-//! Settings of TLS and the login that are changed while a node runs (KIP-226).
+//! Settings that are changed while a node runs (KIP-226).
 
 use super::login::{SECURED, USERS, options, security};
 use super::nodes::{Cluster, until};
 use base::ErrorCode;
-use client::{Admin, Client, ConfigResource};
+use client::{Admin, Client, ConfigResource, NewTopic, Producer, ProducerOptions};
 use std::collections::BTreeMap;
 
 const NODE: ConfigResource = ConfigResource::Broker(Some(1));
@@ -57,4 +57,27 @@ async fn connections_follow_settings_that_are_changed() {
     cluster.run(1);
     cluster.wait_ready().await;
     assert!(connect("carol").await.is_err());
+}
+
+/// Seen with Apache Kafka 4.4.0: while the only log dir is cordoned, CreateTopics and CreatePartitions are refused with
+/// INVALID_REPLICATION_FACTOR, and producing goes on (KIP-1066).
+#[tokio::test]
+async fn a_cordoned_log_dir_takes_records_but_no_new_partitions() {
+    let cluster = Cluster::start("cordoned", 1);
+    cluster.wait_ready().await;
+    let admin = Admin::new(crate::client(&cluster).await);
+    let topic = |name: &str| NewTopic { name: name.to_owned(), ..NewTopic::default() };
+    admin.create_topic(&topic("t"), false).await.expect("the topic is made");
+    let refusal = async || admin.create_topic(&topic("u"), true).await.err().map(|error| error.code());
+    let refused = Some(Some(ErrorCode::InvalidReplicationFactor));
+
+    assert_eq!(alter(&admin, "cordoned.log.dirs", Some("*")).await, Ok(()));
+    until("the controller knows of it", async || refusal().await == refused).await;
+    assert_eq!(admin.create_partitions("t", 2, false).await.err().map(|error| error.code()), refused);
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    crate::produce(&producer, "t", 0..2).await;
+    assert_eq!(crate::consume(admin.client(), "t", 2).await, [0, 1]);
+
+    assert_eq!(alter(&admin, "cordoned.log.dirs", None).await, Ok(()));
+    until("topics can be made again", async || refusal().await.is_none()).await;
 }

@@ -48,6 +48,8 @@ pub(crate) fn empty_cluster(script: &mut Script) {
     script.all("no-topics-yet", |_| ListConfigResourcesRequest::default());
 }
 
+/// Seen with Apache Kafka 4.4.0 (`kafka-4.4.0.txt`): version 5 with another cluster's or node's id is answered with
+/// REBOOTSTRAP_REQUIRED, and with only one of both fields with INVALID_REQUEST.
 pub(crate) fn api_versions(script: &mut Script) {
     let software = |name: &str, version: &str| ApiVersionsRequest {
         client_software_name: name.to_owned().into(),

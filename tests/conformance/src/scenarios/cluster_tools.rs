@@ -21,7 +21,8 @@ const FRESH_FEATURES: [(&str, &str); 7] = [
 ];
 
 pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
-    let plans: Result<Vec<Plan>, Fault> = (0..3).map(|_| scene.plan_of(Kind::Thalweg)).collect();
+    let plans: Result<Vec<Plan>, Fault> =
+        (0..3).map(|_| Ok(scene.plan_of(Kind::Thalweg)?.with("auto.leader.rebalance.enable", "false"))).collect();
     let plans = Plan::joining(plans?);
     for (at, plan) in plans.iter().enumerate() {
         plan.format(scene, &[if at == 0 { "--standalone" } else { "--no-initial-controllers" }])?;
@@ -33,6 +34,7 @@ pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
     let all = addresses?.join(",");
     scene.java(|java| {
         controllers_join(java, &all, &plans[1..])?;
+        a_feature_goes_down_and_up(java, &all)?;
         replicas_move(scene, java, &all)
     })?;
     let others = plans[1..].iter().map(|plan| format!("127.0.0.1:{}", plan.port)).collect::<Vec<_>>().join(",");
@@ -62,12 +64,25 @@ fn controllers_join(java: &mut Java, at: &str, joining: &[Plan]) -> Result<(), F
     })
 }
 
+/// kafka-features.
+fn a_feature_goes_down_and_up(java: &mut Java, all: &str) -> Result<(), Fault> {
+    for (verb, level) in [("downgrade", 0), ("upgrade", 1)] {
+        let changed = ask(java, all, "FeatureCommand", &[verb, "--feature", &format!("streams.version={level}")])?;
+        contains(&changed, &[&format!("streams.version was {verb}d to {level}")])?;
+        let finalized = format!("FinalizedVersionLevel: {level}");
+        let is_changed = |line: &str| line.contains("streams.version") && line.contains(&finalized);
+        let described = || Ok(ask(java, all, "FeatureCommand", &["describe"])?.lines().any(is_changed).then_some(()));
+        until(CLIENT_DEADLINE, || format!("streams.version is not at {level}"), described)?;
+    }
+    Ok(())
+}
+
 /// kafka-reassign-partitions, kafka-leader-election, kafka-log-dirs.
 fn replicas_move(scene: &Scene<'_>, java: &mut Java, at: &str) -> Result<(), Fault> {
     ask(java, at, "TopicCommand", &["--create", "--topic", "rides", "--replica-assignment", "1:2,2:1"])?;
     java.peer(&["produce-rich", at, "rides", "2", "200", "none"])?;
     let moves = scene.path("moves.json");
-    let text = r#"{"version":1,"partitions":[{"topic":"rides","partition":0,"replicas":[3,2]},{"topic":"rides","partition":1,"replicas":[2,3]}]}"#;
+    let text = r#"{"version":1,"partitions":[{"topic":"rides","partition":0,"replicas":[3,2]},{"topic":"rides","partition":1,"replicas":[3,2]}]}"#;
     std::fs::write(&moves, text).during(moves.display())?;
     let moves = moves.display().to_string();
     let begun = ask(java, at, MOVES, &["--reassignment-json-file", &moves, "--execute"])?;
@@ -80,10 +95,14 @@ fn replicas_move(scene: &Scene<'_>, java: &mut Java, at: &str) -> Result<(), Fau
             Ok((told.matches("is completed.").count() == 2).then_some(()))
         },
     )?;
-    // The command says nothing when the preferred leaders lead already.
-    ask(java, at, "LeaderElectionCommand", &["--election-type", "preferred", "--all-topic-partitions"])?;
-    let described = ask(java, at, "TopicCommand", &["--describe", "--topic", "rides"])?;
-    contains(&described, &["Leader: 3\tReplicas: 3,2", "Leader: 2\tReplicas: 2,3"])?;
+    // Node 2 has kept its replica of rides-1, so it still leads that.
+    let elected = ask(java, at, "LeaderElectionCommand", &["--election-type", "preferred", "--all-topic-partitions"])?;
+    contains(&elected, &["Successfully completed leader election (PREFERRED)", "rides-1"])?;
+    let leads_both = || {
+        let described = ask(java, at, "TopicCommand", &["--describe", "--topic", "rides"])?;
+        Ok((described.matches("Leader: 3\tReplicas: 3,2").count() == 2).then_some(()))
+    };
+    until(CLIENT_DEADLINE, || "node 3 does not lead both partitions".to_owned(), leads_both)?;
     let dirs = ask(java, at, "LogDirsCommand", &["--describe", "--broker-list", "1,2,3", "--topic-list", "rides"])?;
     ensure(dirs.matches("\"partition\":\"rides-").count() == 4, || dirs.clone())
 }
