@@ -47,16 +47,36 @@ fn read(path: &Path) -> Result<Vec<u8>, Failure> {
     std::fs::read(path).map_err(on(path))
 }
 
-/// The lines of a text file, each as a terminal may show it, or as a JSON object: itself where it is one, as
-/// `quorum-state` is.
+/// The lines of a text file, each as a terminal may show it, or as a JSON object.
 fn text_lines(bytes: &[u8], format: Format) -> Vec<String> {
     let text = String::from_utf8_lossy(bytes);
-    let object = |line: &str| serde_json::from_str::<Value>(line).ok().filter(Value::is_object);
-    let shown = |line: &str| match format {
+    let shown = |(at, line): (usize, &str)| match format {
         Format::Text => plain(line).into_owned(),
-        Format::Json => object(line).unwrap_or_else(|| json!({ "line": line })).to_string(),
+        Format::Json => fields_of(at, line).unwrap_or_else(|| json!({ "line": line })).to_string(),
     };
-    text.lines().map(shown).collect()
+    text.lines().enumerate().map(shown).collect()
+}
+
+/// The fields in line `at` of a checkpoint, of `meta.properties` or `partition.metadata`, or of a file in JSON. `None`
+/// for a comment or a damaged line.
+fn fields_of(at: usize, line: &str) -> Option<Value> {
+    if line.starts_with(['{', '#']) {
+        return serde_json::from_str(line).ok();
+    }
+    let number = |word: &str| word.parse::<i64>().ok();
+    if let Some((name, value)) = line.split_once(['=', ':']) {
+        let value = value.trim();
+        return Some(json!({ name.trim(): number(value).map_or_else(|| json!(value), Value::from) }));
+    }
+    match (at, &line.split(' ').collect::<Vec<_>>()[..]) {
+        (0, [version]) => Some(json!({ "version": number(version)? })),
+        (1, [entries]) => Some(json!({ "entries": number(entries)? })),
+        (_, [epoch, start]) => Some(json!({ "leader_epoch": number(epoch)?, "start_offset": number(start)? })),
+        (_, [topic, index, offset]) => {
+            Some(json!({ "topic": topic, "partition": number(index)?, "offset": number(offset)? }))
+        }
+        _ => None,
+    }
 }
 
 /// Fails when a file ends in no whole entry, as one that was cut does.
@@ -292,9 +312,14 @@ mod tests {
     #[test]
     fn every_line_of_a_text_file_is_an_object_of_json() {
         let lines = |bytes: &[u8]| text_lines(bytes, Format::Json);
-        assert_eq!(lines(b"0\n1\nrides 0 17\n"), [r#"{"line":"0"}"#, r#"{"line":"1"}"#, r#"{"line":"rides 0 17"}"#]);
+        assert_eq!(
+            lines(b"0\n1\nrides 0 17\n"),
+            [r#"{"version":0}"#, r#"{"entries":1}"#, r#"{"topic":"rides","partition":0,"offset":17}"#]
+        );
+        assert_eq!(lines(b"0\n2\n3 40\n4 x")[2..], [r#"{"leader_epoch":3,"start_offset":40}"#, r#"{"line":"4 x"}"#]);
+        assert_eq!(lines(b"version: 0\ntopic_id: eNvE"), [r#"{"version":0}"#, r#"{"topic_id":"eNvE"}"#]);
         assert_eq!(lines(br#"{"leaderId":2,"data_version":0}"#), [r#"{"leaderId":2,"data_version":0}"#]);
-        assert_eq!(lines(b"#\nnode.id=1\xff\n")[1], "{\"line\":\"node.id=1\u{fffd}\"}");
+        assert_eq!(lines(b"#\nnode.id=1\xff\n")[1], "{\"node.id\":\"1\u{fffd}\"}");
         assert_eq!(lines(b""), Vec::<String>::new());
         assert_eq!(text_lines(b"version=1\n\x1b[2Jx", Format::Text), ["version=1", "\\u{1b}[2Jx"]);
     }
