@@ -159,36 +159,35 @@ fn of_listeners(set: &BTreeMap<String, String>) -> impl Iterator<Item = ConfigEn
     })
 }
 
-/// All configs of a group: its own, else what the brokers say for groups of its kind, which Kafka shows as defaults.
+/// All configs of a group: its own, else what the brokers say for groups of its kind.
 #[must_use]
 pub fn describe_group(overrides: &BTreeMap<String, String>, node: Overrides<'_>) -> Vec<ConfigEntry> {
-    group_rows()
-        .iter()
-        .map(|row| {
-            let own = overrides.get(row.name);
-            let behind = node_rows().iter().find(|node| is_for_groups(node.name, row.name));
-            let fallback = behind.and_then(|behind| node.get(behind.name).or(behind.default)).or(row.default);
-            let is_first_of_list = row.kind != Kind::List && behind.is_some_and(|behind| behind.kind == Kind::List);
-            let fallback = if is_first_of_list { fallback.and_then(|all| all.split(',').next()) } else { fallback };
-            let (value, source) = match own {
-                Some(value) => (value.as_str(), ConfigSource::Group),
-                None => (fallback.unwrap_or_default(), ConfigSource::Default),
-            };
-            let default = Synonym {
-                name: behind.map_or(row.name, |behind| behind.name).into(),
-                value: Some(fallback.unwrap_or_default().to_owned()),
-                source: ConfigSource::Default,
-            };
-            let set = own.map(|value| Synonym {
-                name: row.name.into(),
-                value: Some(value.clone()),
-                source: ConfigSource::Group,
-            });
-            let mut entry = entry(row, Some(value.to_owned()), source, set.into_iter().chain([default]).collect());
-            entry.read_only = false;
-            entry
-        })
-        .collect()
+    let described = |row: &'static Row| {
+        let own = overrides.get(row.name).map(|value| Synonym {
+            name: row.name.into(),
+            value: Some(value.clone()),
+            source: ConfigSource::Group,
+        });
+        let synonyms: Vec<Synonym> = own.into_iter().chain(inherited_by_groups(row, node)).collect();
+        let (value, source) = (synonyms[0].value.clone(), synonyms[0].source);
+        ConfigEntry { read_only: false, ..entry(row, value, source, synonyms) }
+    };
+    group_rows().iter().map(described).collect()
+}
+
+/// The values that a group inherits for a config, the strongest first. The last one is the default.
+fn inherited_by_groups(row: &'static Row, node: Overrides<'_>) -> impl Iterator<Item = Synonym> {
+    let behind = node_rows().iter().find(|node| is_for_groups(node.name, row.name));
+    let mut layers = behind.map_or_else(Vec::new, |behind| node.layers(behind.name));
+    if layers.last().is_none_or(|(source, _)| *source != ConfigSource::Default) {
+        layers.push((ConfigSource::Default, None));
+    }
+    let is_first_of_list = row.kind != Kind::List && behind.is_some_and(|behind| behind.kind == Kind::List);
+    layers.into_iter().map(move |(source, value)| {
+        let value = value.as_deref().or(row.default);
+        let value = if is_first_of_list { value.and_then(|all| all.split(',').next()) } else { value };
+        Synonym { name: behind.unwrap_or(row).name.into(), value: Some(value.unwrap_or_default().to_owned()), source }
+    })
 }
 
 /// All configs of a subscription to clients' metrics, which have no synonyms.

@@ -346,3 +346,16 @@ fn s45_no_secret_is_described() {
 fn every_row_of_a_node_is_found_by_its_name() {
     assert!(crate::node_rows().iter().all(|row| crate::node_row(row.name).is_some_and(|found| found.name == row.name)));
 }
+
+/// As Apache Kafka 4.4.0 answers its own DynamicGroupConfigIntegrationTest.
+#[test]
+fn a_config_of_a_group_names_each_setting_of_the_broker_behind_it() {
+    use crate::ConfigSource::{Default, DynamicBroker, DynamicDefaultBroker, StaticBroker};
+    let set = |value: &str| BTreeMap::from([("group.consumer.assignment.interval.ms".to_owned(), value.to_owned())]);
+    let node = Overrides { broker: &set("1"), default_broker: &set("2"), file: &set("3") };
+    let entries = describe_group(&BTreeMap::new(), node);
+    let entry = entries.iter().find(|entry| entry.name == "consumer.assignment.interval.ms").unwrap();
+    assert_eq!((entry.value.as_deref(), entry.source), (Some("1"), DynamicBroker));
+    let chain: Vec<_> = entry.synonyms.iter().map(|one| (one.value.as_deref().unwrap(), one.source)).collect();
+    assert_eq!(chain, [("1", DynamicBroker), ("2", DynamicDefaultBroker), ("3", StaticBroker), ("1000", Default)]);
+}

@@ -47,6 +47,7 @@ mod tests {
         for (resource, name, value) in [
             (topic(), "preallocate", "true"),
             (ConfigResource::Broker(Some(1)), "log.cleaner.threads", "2"),
+            (ConfigResource::Broker(None), "num.io.threads", "9"),
             (group(), "streams.assignor.name", "mine"),
         ] {
             let sentence = no_effect(&resource, name, value);
