@@ -59,8 +59,8 @@ async fn connections_follow_settings_that_are_changed() {
     assert!(connect("carol").await.is_err());
 }
 
-/// Seen with Apache Kafka 4.4.0: while the only log dir is cordoned, CreateTopics and CreatePartitions are refused with
-/// INVALID_REPLICATION_FACTOR, and producing goes on (KIP-1066).
+/// Seen with Apache Kafka 4.4.0: while the only log dir is cordoned, CreateTopics and CreatePartitions are refused
+/// with INVALID_REPLICATION_FACTOR, and producing goes on (KIP-1066).
 #[tokio::test]
 async fn a_cordoned_log_dir_takes_records_but_no_new_partitions() {
     let cluster = Cluster::start("cordoned", 1);

@@ -186,8 +186,8 @@ async fn i11_the_low_watermark_is_the_lowest_log_start_in_the_isr() {
     until("node 3 has deleted them too", async || delete_before(admin.client(), 1).await == (0, 7)).await;
 }
 
-/// The leader has forgotten the epochs of its deleted records, so it cannot say where such a log diverged. The follower
-/// used to keep its own records up to the leader's log start, whether it ended there or was cut there.
+/// The leader has forgotten the epochs of its deleted records, so it cannot say where such a log diverged. The
+/// follower used to keep its own records up to the leader's log start, whether it ended there or was cut there.
 #[tokio::test]
 async fn i5_a_follower_keeps_no_uncommitted_records_below_the_leaders_log_start() {
     let (mut cluster, admin, lane) = begin("diverged-below", &[("min.insync.replicas", "1")]).await;

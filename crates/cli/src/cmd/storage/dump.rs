@@ -58,7 +58,7 @@ fn text_lines(bytes: &[u8], format: Format) -> Vec<String> {
 }
 
 /// The fields in line `at` of a checkpoint, of `meta.properties` or `partition.metadata`, or of a file in JSON. `None`
-/// for a comment or a damaged line.
+/// for a comment or a damaged line, which the caller then shows as it is.
 fn fields_of(at: usize, line: &str) -> Option<Value> {
     if line.starts_with(['{', '#']) {
         return serde_json::from_str(line).ok();
