@@ -5,6 +5,17 @@ use std::path::Path;
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::thread::JoinHandle;
 
+/// A command without the variables that `cargo run` has set for this program. The build script of ring watches them,
+/// so `cargo xtask` and a plain `cargo build` would each compile it again, with all that depends on it.
+pub(crate) fn command(program: &str) -> Command {
+    let mut command = Command::new(program);
+    let is_own = |name: &str| name.starts_with("CARGO_PKG_") || name.starts_with("CARGO_MANIFEST_");
+    for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_str().is_some_and(is_own)) {
+        command.env_remove(name);
+    }
+    command
+}
+
 /// Runs `args[0]` with the rest, output straight through; an error when it fails.
 pub(crate) fn run(root: &Path, args: &[&str]) -> Result<(), String> {
     let status = stream(root, args, &mut |_| {})?;
@@ -16,7 +27,7 @@ pub(crate) fn run_with(root: &Path, args: &[&str], environment: &[(&str, &str)])
     let shown = args.join(" ");
     println!("$ {shown}");
     let (program, rest) = args.split_first().ok_or("an empty command")?;
-    let mut command = Command::new(program);
+    let mut command = command(program);
     command.args(rest).current_dir(root).envs(environment.iter().copied()).stdin(Stdio::null());
     let status = command.status().map_err(|error| format!("`{shown}`: {error}"))?;
     if status.success() { Ok(()) } else { Err(format!("`{shown}` failed: {status}")) }
@@ -26,7 +37,7 @@ pub(crate) fn run_with(root: &Path, args: &[&str], environment: &[(&str, &str)])
 pub(crate) fn output(root: &Path, args: &[&str]) -> Result<String, String> {
     let shown = args.join(" ");
     let (program, rest) = args.split_first().ok_or("an empty command")?;
-    let output = Command::new(program).args(rest).current_dir(root).output();
+    let output = command(program).args(rest).current_dir(root).output();
     let output = output.map_err(|error| format!("`{shown}`: {error}"))?;
     if !output.status.success() {
         return Err(format!("`{shown}`: {}: {}", output.status, String::from_utf8_lossy(&output.stderr).trim()));
@@ -46,7 +57,7 @@ pub(crate) struct Started {
 pub(crate) fn start(root: &Path, args: &[&str]) -> Result<Started, String> {
     let shown = args.join(" ");
     let (program, rest) = args.split_first().ok_or("an empty command")?;
-    let mut command = Command::new(program);
+    let mut command = command(program);
     command.args(rest).current_dir(root).stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut child = command.spawn().map_err(|error| format!("`{shown}`: {error}"))?;
     let mut stderr = child.stderr.take().ok_or("no stderr")?;
@@ -73,7 +84,7 @@ pub(crate) fn stream(root: &Path, args: &[&str], line: &mut dyn FnMut(&str)) -> 
     println!("$ {shown}");
     let failed = |error: std::io::Error| format!("`{shown}`: {error}");
     let (program, rest) = args.split_first().ok_or("an empty command")?;
-    let mut child = Command::new(program)
+    let mut child = command(program)
         .args(rest)
         .current_dir(root)
         .stdout(Stdio::piped())
@@ -93,6 +104,6 @@ pub(crate) fn stream(root: &Path, args: &[&str], line: &mut dyn FnMut(&str)) -> 
 /// Whether a program runs at all.
 pub(crate) fn works(root: &Path, args: &[&str]) -> bool {
     let Some((program, rest)) = args.split_first() else { return false };
-    let quiet = Command::new(program).args(rest).current_dir(root).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    let quiet = command(program).args(rest).current_dir(root).stdout(Stdio::null()).stderr(Stdio::null()).status();
     quiet.is_ok_and(|status| status.success())
 }

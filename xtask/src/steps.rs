@@ -4,10 +4,11 @@
 //! Steps may run side by side; the name of its step then stands before each line. Compilers
 //! that run beside tests leave the processor to them, because tests have deadlines.
 
+use crate::process;
 use crate::tally::Tally;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
-use std::process::{Command, ExitStatus, Stdio};
+use std::process::{ExitStatus, Stdio};
 use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 use std::sync::{Mutex, PoisonError};
 use std::time::Instant;
@@ -105,7 +106,7 @@ impl<'a> Steps<'a> {
         let shown = command.join(" ");
         let failed = |error: std::io::Error| format!("`{shown}`: {error}");
         let (lines, said) = std::io::pipe().map_err(failed)?;
-        let mut shell = Command::new("sh");
+        let mut shell = process::command("sh");
         shell.args(["-c", MEASURED, "sh"]).args(command).current_dir(self.root).stdin(Stdio::null());
         shell.stdout(said.try_clone().map_err(failed)?).stderr(said);
         self.print(name, &format!("$ {shown}"));

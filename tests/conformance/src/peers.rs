@@ -12,6 +12,8 @@ use std::time::Duration;
 
 /// A download through a slow mirror.
 const FETCH_DEADLINE: Duration = Duration::from_secs(900);
+/// A JVM that runs for seconds ends before its optimising compiler has paid for itself.
+const FIRST_TIER: &str = "-XX:TieredStopAtLevel=1";
 
 /// Where the manifests and scripts are.
 pub fn manifests() -> PathBuf {
@@ -80,14 +82,7 @@ pub fn prometheus() -> Result<PathBuf, Fault> {
 pub fn kafka_jars() -> Result<PathBuf, Fault> {
     needs("java", &["-version"])?;
     let manifest = manifests().join("kafka.pom.xml");
-    kept("kafka", std::slice::from_ref(&manifest), |folder| {
-        needs("mvn", &["-version"])?;
-        let mut command = Command::new("mvn");
-        command.args(["-q", "-B", "-f"]).arg(&manifest);
-        command.arg("org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies");
-        command.arg(format!("-DoutputDirectory={}", folder.display()));
-        or_skip(run(&mut command, FETCH_DEADLINE), "Apache Kafka's jars")
-    })
+    kept("kafka", std::slice::from_ref(&manifest), |folder| maven(&manifest, folder, "Apache Kafka's jars"))
 }
 
 /// The folder with the compiled `Peer.java` and what belongs to it.
@@ -98,7 +93,7 @@ pub fn java_peer(jars: &Path) -> Result<PathBuf, Fault> {
     kept("java", &sources, |folder| {
         needs("javac", &["-version"])?;
         let mut command = Command::new("javac");
-        command.arg("-cp").arg(jars.join("*")).arg("-d").arg(folder).args(&sources);
+        command.arg(format!("-J{FIRST_TIER}")).arg("-cp").arg(jars.join("*")).arg("-d").arg(folder).args(&sources);
         run(&mut command, FETCH_DEADLINE).map(|_| ())
     })
 }
@@ -121,9 +116,9 @@ fn environment(name: &str, manifest: &str, what: &str) -> Result<PathBuf, Fault>
         needs("python3", &["--version"])?;
         or_skip(run(Command::new("python3").args(["-m", "venv"]).arg(folder), FETCH_DEADLINE), "a Python environment")?;
         let mut command = Command::new(folder.join("bin/python"));
-        command
-            .args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--requirement"])
-            .arg(&manifest);
+        // Few of the modules are ever imported.
+        command.args(["-m", "pip", "install", "--quiet", "--disable-pip-version-check", "--no-compile"]);
+        command.arg("--requirement").arg(&manifest);
         or_skip(run(&mut command, FETCH_DEADLINE), what)
     })?;
     Ok(folder.join("bin/python"))
@@ -203,18 +198,13 @@ pub fn java_schemas() -> Result<Vec<PathBuf>, Fault> {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("java/Schemas.java");
     let files = [manifests().join("schemas/flink.pom.xml"), source];
     let folder = kept("schemas-java", &files, |folder| {
-        needs("mvn", &["-version"])?;
-        let mut command = Command::new("mvn");
-        command.args(["-q", "-B", "-f"]).arg(&files[0]);
-        command.arg("org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies");
-        command.arg(format!("-DoutputDirectory={}", folder.display()));
-        or_skip(run(&mut command, FETCH_DEADLINE), "Apache Flink's format for schema registries")?;
+        maven(&files[0], folder, "Apache Flink's format for schema registries")?;
         let mut command = Command::new("javac");
-        command.arg("-cp").arg(folder.join("*")).arg("-d").arg(folder).arg(&files[1]);
+        command.arg(format!("-J{FIRST_TIER}")).arg("-cp").arg(folder.join("*")).arg("-d").arg(folder).arg(&files[1]);
         run(&mut command, FETCH_DEADLINE).map(|_| ())
     })?;
     let path = format!("{0}/*:{0}", folder.display());
-    Ok(["java", "-XX:TieredStopAtLevel=1", "-cp", &path, "Schemas"].map(PathBuf::from).into())
+    Ok(["java", FIRST_TIER, "-cp", &path, "Schemas"].map(PathBuf::from).into())
 }
 
 /// `schema_registry_converter` for Rust, compiled in a workspace of its own.
@@ -272,7 +262,9 @@ pub fn go(name: &str) -> Result<PathBuf, Fault> {
         let mut fetch = Command::new("go");
         or_skip(run(fetch.args(["mod", "download"]).current_dir(&source), FETCH_DEADLINE), "the Go clients")?;
         let mut build = Command::new("go");
-        build.args(["build", "-mod=readonly", "-o"]).arg(folder).arg("./...").current_dir(&source);
+        // Without debug information and inlining, which take much of the time.
+        build.args(["build", "-gcflags=all=-dwarf=false -l", "-ldflags=-s -w"]);
+        build.args(["-mod=readonly", "-o"]).arg(folder).arg("./...").current_dir(&source);
         run(&mut build, FETCH_DEADLINE).map(|_| ())
     })?;
     Ok(folder.join(name))
@@ -301,6 +293,17 @@ fn kept(name: &str, manifests: &[PathBuf], fill: impl FnOnce(&Path) -> Result<()
     fill(&folder)?;
     std::fs::write(&stamp, wanted).during(stamp.display())?;
     Ok(folder)
+}
+
+/// Copies the jars that a pom depends on to `folder`.
+fn maven(pom: &Path, folder: &Path, what: &str) -> Result<(), Fault> {
+    needs("mvn", &["-version"])?;
+    let mut command = Command::new("mvn");
+    let options = std::env::var("MAVEN_OPTS").unwrap_or_default();
+    command.env("MAVEN_OPTS", format!("{FIRST_TIER} {options}")).args(["-q", "-B", "-f"]).arg(pom);
+    command.arg("org.apache.maven.plugins:maven-dependency-plugin:3.8.1:copy-dependencies");
+    command.arg(format!("-DoutputDirectory={}", folder.display()));
+    or_skip(run(&mut command, FETCH_DEADLINE), what)
 }
 
 fn runs(command: &mut Command) -> bool {
