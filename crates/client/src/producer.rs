@@ -4,7 +4,8 @@
 //! Invariants: batches of a partition are appended in the order of their records, also when some are sent again; memory
 //! is bounded; with an idempotent producer nothing is appended twice. After an error that makes an order unprovable (a
 //! batch that can be neither appended nor left out) the producer is broken and says so on every call: starting again is
-//! the user's choice.
+//! the user's choice. If a leader has lost confirmed records in an unclean election, a producer without transactions
+//! logs a warning and goes on.
 
 mod accumulator;
 mod partitioner;

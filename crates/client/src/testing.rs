@@ -9,6 +9,9 @@ use net::{ConnContext, ConnectionQuotas, Listener, ListenerOptions, Outgoing, Pe
 use protocol::ApiKey;
 use protocol::frame;
 use protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey};
+use protocol::messages::describe_producers_response::{
+    DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
+};
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::{AbortedTransaction, FetchResponse, FetchableTopicResponse, PartitionData};
 use protocol::messages::list_offsets_request::ListOffsetsRequest;
@@ -42,7 +45,7 @@ pub(crate) enum Fault {
     Silence,
 }
 
-#[derive(Default)]
+#[derive(Clone, Default)]
 pub(crate) struct Partition {
     pub(crate) log: Vec<u8>,
     pub(crate) start: i64,
@@ -146,6 +149,22 @@ impl Broker {
         let base = partition.end;
         partition.push(bytes);
         Ok(base)
+    }
+
+    /// The producers of the first partition, each with its newest epoch.
+    fn producers(&self) -> DescribeProducersResponse<'static> {
+        let state = self.state.borrow();
+        let sequences = state.partitions[0].next_sequence.iter();
+        let newest: BTreeMap<_, _> = sequences.map(|((id, epoch), next)| (*id, (*epoch, *next))).collect();
+        let active_producers = newest.into_iter().map(|(producer_id, (epoch, next))| ProducerState {
+            producer_id,
+            producer_epoch: epoch.into(),
+            last_sequence: next - 1,
+            ..ProducerState::default()
+        });
+        let partitions = vec![PartitionResponse { active_producers: active_producers.collect(), ..Default::default() }];
+        let topics = vec![TopicResponse { name: TOPIC.into(), partitions, ..TopicResponse::default() }];
+        DescribeProducersResponse { topics, ..DescribeProducersResponse::default() }
     }
 
     fn produce(&self, request: &ProduceRequest<'_>) -> Result<ProduceResponse<'static>, &'static str> {
@@ -298,6 +317,7 @@ impl Service for Serving {
                 let request = ListOffsetsRequest::decode(&mut reader, version).expect("a request");
                 Reply::Now(encode(key, version, id, &self.0.list_offsets(&request)))
             }
+            ApiKey::DescribeProducers => Reply::Now(encode(key, version, id, &self.0.producers())),
             ApiKey::Produce => {
                 let request = ProduceRequest::decode(&mut reader, version).expect("a request");
                 let silent = self.0.state.borrow().faults.front() == Some(&Fault::Silence);

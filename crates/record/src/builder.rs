@@ -131,6 +131,11 @@ impl BatchBuilder {
         *self = Self { records, ..Self::new(options) };
     }
 
+    /// Gives the batch another producer epoch and first sequence number, and keeps its records (KIP-360).
+    pub fn renumber(&mut self, producer_epoch: ProducerEpoch, base_sequence: i32) {
+        self.options = BatchOptions { producer_epoch, base_sequence, ..self.options };
+    }
+
     /// Bytes that the batch would have without compression.
     #[must_use]
     pub fn uncompressed_size(&self) -> usize {

@@ -5,6 +5,7 @@ use crate::client::Lane;
 use crate::error::Error;
 use crate::metadata::{BrokerNode, TopicMetadata};
 use base::Uuid;
+use net::Channel;
 use protocol::ApiKey;
 use protocol::extension::UNCLEANABLE;
 use protocol::messages::add_raft_voter_request::{self, AddRaftVoterRequest};
@@ -379,26 +380,35 @@ impl Admin {
     /// When its leader refuses.
     pub async fn describe_producers(&self, topic: &str, partition: i32) -> Result<Vec<ProducerDescription>, Error> {
         let what = format!("cannot describe the producers of {topic}-{partition}");
+        let ask = async |channel| self.ask_for_producers(&channel, topic, partition).await;
+        self.client.ask_leader(&what, (topic, partition), ask).await
+    }
+
+    /// One attempt of [`Admin::describe_producers`], on a connection to the leader.
+    pub(crate) async fn ask_for_producers(
+        &self,
+        channel: &Channel,
+        topic: &str,
+        partition: i32,
+    ) -> Result<Vec<ProducerDescription>, Error> {
+        let what = format!("cannot describe the producers of {topic}-{partition}");
         let asked =
             TopicRequest { name: Cow::Borrowed(topic), partition_indexes: vec![partition], ..TopicRequest::default() };
         let request = DescribeProducersRequest { topics: vec![asked], ..DescribeProducersRequest::default() };
-        let ask = async |channel| {
-            let frame = self.client.send(&channel, &request).await?;
-            let response = frame.decode()?;
-            let result = response.topics.first().and_then(|topic| topic.partitions.first());
-            let result = result.ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
-            Error::check(&*what, result.error_code, result.error_message.as_deref())?;
-            let producers = result.active_producers.iter().map(|producer| ProducerDescription {
-                producer_id: producer.producer_id,
-                producer_epoch: producer.producer_epoch,
-                last_sequence: producer.last_sequence,
-                last_timestamp_ms: producer.last_timestamp,
-                coordinator_epoch: producer.coordinator_epoch,
-                transaction_start_offset: producer.current_txn_start_offset,
-            });
-            Ok(producers.collect())
-        };
-        self.client.ask_leader(&what, (topic, partition), ask).await
+        let frame = self.client.send(channel, &request).await?;
+        let response = frame.decode()?;
+        let result = response.topics.first().and_then(|topic| topic.partitions.first());
+        let result = result.ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+        Error::check(&*what, result.error_code, result.error_message.as_deref())?;
+        let producers = result.active_producers.iter().map(|producer| ProducerDescription {
+            producer_id: producer.producer_id,
+            producer_epoch: producer.producer_epoch,
+            last_sequence: producer.last_sequence,
+            last_timestamp_ms: producer.last_timestamp,
+            coordinator_epoch: producer.coordinator_epoch,
+            transaction_start_offset: producer.current_txn_start_offset,
+        });
+        Ok(producers.collect())
     }
 
     /// The metadata quorum.

@@ -1,11 +1,13 @@
 //! Records on their way into batches, and batches on their way out: a plain structure behind one short lock.
 
 use super::{Delivery, ProducerOptions};
+use crate::admin::ProducerDescription;
 use crate::error::Error;
 use crate::producer::partitioner::partition_for_key;
 use base::{ProducerEpoch, ProducerId};
 use parking_lot::Mutex;
 use record::{BatchBuilder, BatchOptions, NewRecord};
+use std::cmp::Ordering;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::Notify;
@@ -83,6 +85,8 @@ pub(super) struct Queue {
     open: Option<Batch>,
     ready: VecDeque<Batch>,
     next_sequence: i32,
+    /// The partition's own producer epoch, once [`Accumulator::renumber`] has raised it.
+    epoch: Option<ProducerEpoch>,
     pub(super) in_flight: usize,
     /// A batch must be sent again: until everything in flight has come back, nothing new goes out.
     pub(super) recovering: bool,
@@ -200,7 +204,8 @@ impl Accumulator {
             return Ok(Appended::Full);
         }
         if queue.open.is_none() {
-            let options = batch_options(&self.options, self.producer_id, self.producer_epoch, queue.next_sequence);
+            let epoch = queue.epoch.unwrap_or(self.producer_epoch);
+            let options = batch_options(&self.options, self.producer_id, epoch, queue.next_sequence);
             queue.open = Some(new_batch(options));
             self.outstanding += 1;
             wake = true;
@@ -209,7 +214,7 @@ impl Accumulator {
         let delta = batch.builder.append(record);
         batch.buffered += needed;
         self.buffered += needed;
-        queue.next_sequence = next_sequence(queue.next_sequence);
+        queue.next_sequence = sequence_after(queue.next_sequence, 1);
         let delivery =
             Delivery { outcome: Arc::clone(&batch.outcome), partition: index as i32, index: i64::from(delta) };
         if partition.is_none() && record.key.is_none() {
@@ -342,6 +347,36 @@ impl Accumulator {
         self.queue(topic, partition).is_some_and(|queue| queue.in_flight > 1 || waits(queue))
     }
 
+    /// Begins a new epoch in a partition whose leader lacks records before `first`, its only batch in flight (KIP-360).
+    /// `known` are the producers that this leader remembers. Returns false and changes nothing if `first` may be in
+    /// the log, since it would be appended twice.
+    pub(super) fn renumber(
+        &mut self,
+        (topic, partition): (&str, i32),
+        first: &mut Batch,
+        known: &[ProducerDescription],
+    ) -> bool {
+        let (id, epoch) = (self.producer_id, self.producer_epoch);
+        let Some(known) = known.iter().find(|known| known.producer_id == id.0) else { return false };
+        let Some(queue) = self.queue(topic, partition) else { return false };
+        let epoch = queue.epoch.unwrap_or(epoch).0;
+        let missing = sequence_after(first.sequence, -sequence_after(known.last_sequence, 1));
+        let lacks_records = match known.producer_epoch.cmp(&epoch.into()) {
+            Ordering::Less => true,
+            // Sequence numbers wrap, so a leader that is ahead seems to lack nearly all of them.
+            Ordering::Equal => (1..i32::MAX / 2).contains(&missing),
+            Ordering::Greater => false,
+        };
+        let Some(epoch) = epoch.checked_add(1).filter(|_| lacks_records).map(ProducerEpoch) else { return false };
+        (queue.epoch, queue.next_sequence) = (Some(epoch), 0);
+        for batch in [first].into_iter().chain(&mut queue.ready).chain(&mut queue.open) {
+            batch.builder.renumber(epoch, queue.next_sequence);
+            (batch.sequence, batch.bytes) = (queue.next_sequence, None);
+            queue.next_sequence = sequence_after(queue.next_sequence, batch.records());
+        }
+        true
+    }
+
     /// The error after which no record can follow.
     pub(super) fn broken(&self) -> Option<&Error> {
         self.broken.as_ref()
@@ -401,6 +436,6 @@ fn batch_options(options: &ProducerOptions, id: ProducerId, epoch: ProducerEpoch
 }
 
 /// Sequence numbers run from 0 to 2^31-1 and begin again.
-fn next_sequence(sequence: i32) -> i32 {
-    sequence.checked_add(1).unwrap_or(0)
+fn sequence_after(sequence: i32, records: i32) -> i32 {
+    sequence.wrapping_add(records) & i32::MAX
 }

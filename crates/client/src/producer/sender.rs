@@ -3,6 +3,7 @@
 use super::accumulator::Batch;
 use super::transaction::Transactions;
 use super::{ProducerOptions, Shared};
+use crate::admin::{Admin, ProducerDescription};
 use crate::client::{BACKOFF, Client, Lane, OwnLane};
 use crate::error::Error;
 use base::{ErrorCode, Uuid};
@@ -19,6 +20,8 @@ use tokio::time::{Duration, Instant};
 
 /// The first version whose topics go by id (KIP-516).
 const PRODUCE_BY_ID: i16 = 13;
+/// How long the sender waits to hear what a leader remembers. No other partition is served meanwhile.
+const DESCRIBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 type ProduceFrame = ResponseFrame<ProduceRequest<'static>>;
 
@@ -51,6 +54,8 @@ pub(super) struct Sender {
     nodes: BTreeMap<i32, Node>,
     completions: Completions,
     completed: Completed,
+    /// Batches that were out of order though nothing was before them, one a partition at most, with that refusal.
+    out_of_order: Vec<(Addressed, Error)>,
 }
 
 /// A queue keeps room for many items also while it is empty, and a program may have very many producers: so these are
@@ -62,7 +67,16 @@ impl Sender {
     pub(super) fn new(client: Client, shared: Arc<Shared>, options: ProducerOptions) -> Sender {
         let lane = client.new_lane();
         let (completed, completions) = mpsc::channel(64);
-        Sender { client, lane, shared, options, nodes: BTreeMap::new(), completions, completed }
+        Sender {
+            client,
+            lane,
+            shared,
+            options,
+            nodes: BTreeMap::new(),
+            completions,
+            completed,
+            out_of_order: Vec::new(),
+        }
     }
 
     pub(super) async fn run(mut self) {
@@ -85,7 +99,39 @@ impl Sender {
             while let Ok(completion) = self.completions.try_recv() {
                 self.complete(*completion);
             }
+            while let Some((sent, refusal)) = self.out_of_order.pop() {
+                self.go_on_after_loss(sent, &refusal).await;
+                self.shared.progress.notify_waiters();
+            }
         }
+    }
+
+    /// After an unclean election the leader lacks records that were confirmed, and refuses all that follow. Java's
+    /// producer then begins a new epoch. This one first asks the leader whether that is the reason, because Kafka also
+    /// refuses an old batch that it has appended, when it was restarted in between.
+    async fn go_on_after_loss(&self, mut sent: Addressed, refusal: &Error) {
+        let goes_on = match tokio::time::timeout(DESCRIBE_TIMEOUT, self.known_producers(&sent)).await {
+            Ok(Ok(known)) => {
+                let place = (&*sent.topic, sent.partition);
+                let is_renumbered = self.shared.accumulator.lock().renumber(place, &mut sent.batch, &known);
+                if is_renumbered {
+                    tracing::warn!("the leader of {}-{} has lost records that were confirmed", place.0, place.1);
+                }
+                is_renumbered
+            }
+            Ok(Err(error)) => {
+                tracing::warn!(%error, "it is not known why a batch is out of order");
+                error.is_retriable()
+            }
+            Err(_elapsed) => true,
+        };
+        self.settle(vec![sent], refusal, goes_on);
+    }
+
+    async fn known_producers(&self, sent: &Addressed) -> Result<Vec<ProducerDescription>, Error> {
+        let leader = self.client.look_for_leader(&sent.topic, sent.partition).await?;
+        let channel = self.client.channel(Lane::COMMON, leader).await?;
+        Admin::new(self.client.clone()).ask_for_producers(&channel, &sent.topic, sent.partition).await
     }
 
     /// Sends what is ready to every broker that has room; returns when to look again.
@@ -202,7 +248,7 @@ impl Sender {
         self.shared.progress.notify_waiters();
     }
 
-    fn judge(&self, sent: Addressed, answer: Option<&PartitionProduceResponse<'_>>) {
+    fn judge(&mut self, sent: Addressed, answer: Option<&PartitionProduceResponse<'_>>) {
         let what = || format!("cannot append to {}-{}", sent.topic, sent.partition);
         let Some(answer) = answer else {
             let error = Error::Invalid(format!("{}: the broker's answer lacks it", what()));
@@ -231,7 +277,12 @@ impl Sender {
                     message.push_str(&format!("; record {} of the batch: {text}", record.batch_index));
                 }
                 let error = Error::broker(what(), answer.error_code, Some(message.trim_start_matches("; ")));
-                self.retry_or_fail(vec![sent], &error);
+                let has_own_epochs = self.options.idempotent && self.shared.transactions.is_none();
+                if has_own_epochs && error.code() == Some(ErrorCode::OutOfOrderSequenceNumber) {
+                    self.out_of_order.push((sent, error));
+                } else {
+                    self.retry_or_fail(vec![sent], &error);
+                }
             }
         }
     }

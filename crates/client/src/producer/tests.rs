@@ -258,3 +258,41 @@ async fn a_batch_that_stays_out_of_order_breaks_the_producer() {
     })
     .await;
 }
+
+#[tokio::test]
+async fn a_producer_goes_on_when_an_unclean_leader_lacks_what_was_confirmed() {
+    let prepare = |_: &mut crate::testing::State| {};
+    with_broker(1, prepare, async |client, broker| {
+        let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
+        let send = async |from, to| {
+            send_numbers(&producer, from, to).await;
+            producer.flush().await.expect("all are appended");
+        };
+        send(0, 3).await;
+        let behind = broker.state.borrow().partitions[0].clone();
+        // The second election also takes the whole epoch that began after the first.
+        for lost in [100, 200] {
+            send(lost, lost + 4).await;
+            broker.state.borrow_mut().partitions[0] = behind.clone();
+        }
+        send(3, 20).await;
+        assert_eq!(values(&broker, 0), numbers(20));
+    })
+    .await;
+}
+
+/// Kafka's snapshots keep only the last batch of a producer. After a restart it refuses a repeat of an earlier one.
+#[tokio::test]
+async fn r23_a_batch_that_is_out_of_order_and_in_the_log_is_not_appended_again() {
+    let prepare = |state: &mut crate::testing::State| {
+        state.faults = VecDeque::from([Fault::CloseAfter, Fault::Code(ErrorCode::OutOfOrderSequenceNumber)]);
+    };
+    with_broker(1, prepare, async |client, broker| {
+        let producer = Producer::new(client, one_record_batches()).await.expect("a producer");
+        send_numbers(&producer, 0, 1).await;
+        let error = producer.flush().await.expect_err("its fate is not known");
+        assert_eq!(error.code(), Some(ErrorCode::OutOfOrderSequenceNumber));
+        assert_eq!(values(&broker, 0), numbers(1));
+    })
+    .await;
+}
