@@ -58,7 +58,7 @@ impl Controller {
             match selected {
                 Ok(found) => {
                     removed.extend(found.iter().map(|(id, _)| **id));
-                    let matching_acls = found.into_iter().map(|(_, acl)| told(acl)).collect();
+                    let matching_acls = found.into_iter().map(|(_, acl)| matching_acl(acl)).collect();
                     DeleteAclsFilterResult { matching_acls, ..DeleteAclsFilterResult::default() }
                 }
                 Err(refusal) => DeleteAclsFilterResult {
@@ -140,7 +140,7 @@ fn record(id: Uuid, acl: &Acl) -> AccessControlEntryRecord<'static> {
     }
 }
 
-fn told(acl: &Acl) -> DeleteAclsMatchingAcl<'static> {
+fn matching_acl(acl: &Acl) -> DeleteAclsMatchingAcl<'static> {
     DeleteAclsMatchingAcl {
         resource_type: acl.kind.code(),
         resource_name: own(&acl.name),
@@ -169,6 +169,7 @@ mod tests {
     #[test]
     fn kafka_4_4_0_ranges_of_hosts_need_their_metadata_version() {
         let settings = Settings {
+            node_id: base::NodeId(1),
             cluster_id: "c".to_owned(),
             num_partitions: 1,
             default_replication_factor: 1,

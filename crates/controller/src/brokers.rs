@@ -16,8 +16,8 @@ use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
 use std::borrow::Cow;
 
-/// A broker may miss so many heartbeats, however seldom it sends them: those of Apache Kafka do so every 2 s, ours each
-/// second, and our sessions are shorter.
+/// A broker may miss so many heartbeats, however seldom it sends them: those of Apache Kafka do so every 2 s, and our
+/// sessions are shorter than theirs.
 const HEARTBEATS_MISSED_MAX: i64 = 4;
 /// The default of Kafka's brokers. A longer pause is no rhythm.
 const HEARTBEAT_INTERVAL_MAX_MS: i64 = 2_000;
@@ -166,10 +166,7 @@ impl Controller {
     ) -> Result<Decision<BrokerHeartbeatResponse>, Refusal> {
         let (node, epoch) = (NodeId(request.broker_id), BrokerEpoch(request.broker_epoch));
         self.check_broker(node, epoch)?;
-        let interval = self.heard.insert(node, now).map(|last| now.since(last)).unwrap_or_default();
-        let interval_ms = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX).min(HEARTBEAT_INTERVAL_MAX_MS);
-        let session_ms = self.settings.session_timeout_ms.max(HEARTBEATS_MISSED_MAX * interval_ms);
-        self.sessions.insert(node, now.plus_millis(session_ms));
+        self.renew_session(node, now);
         self.read_up_to.insert(node, request.current_metadata_offset);
         let was_fenced = self.image.broker(node).is_some_and(BrokerRegistration::is_fenced);
         // The epoch is the offset of the registration.
@@ -189,6 +186,16 @@ impl Controller {
             ..BrokerHeartbeatResponse::default()
         };
         Ok(Decision { records, reply })
+    }
+
+    /// A broker's interval is the shorter of its last two pauses: a single late heartbeat does not lengthen a session.
+    fn renew_session(&mut self, node: NodeId, now: Monotonic) {
+        let [earlier, last] = self.heard.get(&node).copied().unwrap_or([now; 2]);
+        self.heard.insert(node, [last, now]);
+        let interval = now.since(last).min(last.since(earlier));
+        let interval_ms = i64::try_from(interval.as_millis()).unwrap_or(i64::MAX).min(HEARTBEAT_INTERVAL_MAX_MS);
+        let session_ms = self.settings.session_timeout_ms.max(HEARTBEATS_MISSED_MAX * interval_ms);
+        self.sessions.insert(node, now.plus_millis(session_ms));
     }
 
     /// Whether a broker that stops has nothing left that others wait for. All brokers that serve then know that its

@@ -14,8 +14,8 @@ const TOPIC_CONFIGS: i8 = 2;
 const BROKER_CONFIGS: i8 = 4;
 const PREFERRED: i8 = 0;
 const UNCLEAN: i8 = 1;
-/// Leaders that are moved at a time to bring the cluster into balance.
-const BALANCED_AT_ONCE: usize = 1_000;
+/// Leaders that the controller elects at a time of its own accord.
+const ELECTED_AT_ONCE: usize = 1_000;
 
 impl Controller {
     /// Elects the preferred leaders of partitions, or any replica where none that is in sync can lead.
@@ -137,21 +137,36 @@ impl Controller {
     }
 
     /// Gives partitions back to their preferred leaders (`auto.leader.rebalance.enable`), a part of them at a time.
-    /// Partitions without a leader get one, where their topic allows an unclean election.
     #[must_use]
     pub fn balance(&self) -> Vec<VersionedRecord> {
+        self.elect_each(|_, partition| {
+            let is_displaced =
+                partition.leader != NodeId::NONE && partition.replicas.first() != Some(&partition.leader);
+            is_displaced.then_some(Elect::Preferred)
+        })
+    }
+
+    /// Gives a leader to partitions that have none, where their topic allows an unclean election by now.
+    #[must_use]
+    pub fn elect_unclean(&self) -> Vec<VersionedRecord> {
+        self.elect_each(|topic, partition| {
+            (partition.leader == NodeId::NONE && self.election(topic) == Elect::Unclean).then_some(Elect::Unclean)
+        })
+    }
+
+    /// The elections that are `wanted` and possible, [`ELECTED_AT_ONCE`] at most.
+    fn elect_each(
+        &self,
+        wanted: impl Fn(&TopicImage, &PartitionRegistration) -> Option<Elect>,
+    ) -> Vec<VersionedRecord> {
         let mut records = Vec::new();
         for topic in self.image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
-                if records.len() >= BALANCED_AT_ONCE {
+                if records.len() >= ELECTED_AT_ONCE {
                     return records;
                 }
-                let elect = match partition.leader {
-                    NodeId::NONE => self.election(topic),
-                    _ => Elect::Preferred,
-                };
-                if partition.replicas.first() != Some(&partition.leader) {
-                    // A preferred replica that cannot lead now gets its turn later.
+                if let Some(elect) = wanted(topic, partition) {
+                    // A replica that cannot lead now gets its turn later.
                     drop(self.elected(Some(topic), index, elect, &mut records));
                 }
             }

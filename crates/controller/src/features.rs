@@ -8,6 +8,9 @@ use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeatur
 use protocol::messages::update_features_response::{UpdatableFeatureResult, UpdateFeaturesResponse};
 use std::borrow::Cow;
 
+/// Kafka's words before the reason of a refusal.
+const ALL_FAILED: &str = "The update failed for all features since the following feature had an error: ";
+
 /// How a level may go down.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Downgrade {
@@ -59,7 +62,7 @@ impl Controller {
         let reply = match first_error {
             Some(refusal) => UpdateFeaturesResponse {
                 error_code: refusal.code.code(),
-                error_message: Some(refusal.message),
+                error_message: Some(Cow::Owned(format!("{ALL_FAILED}{}", refusal.message))),
                 ..UpdateFeaturesResponse::default()
             },
             None => UpdateFeaturesResponse {
@@ -95,9 +98,7 @@ impl Controller {
         if level < supported.min || level > supported.max {
             return invalid(format!(
                 "Invalid update version {level} for feature {name}. Local controller {} only supports versions {}-{}",
-                self.image.provenance().epoch,
-                supported.min,
-                supported.max
+                self.settings.node_id, supported.min, supported.max
             ));
         }
         if level > now && downgrade != Downgrade::No {

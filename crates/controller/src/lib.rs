@@ -68,6 +68,8 @@ impl<R> Decision<R> {
 /// The settings of a controller.
 #[derive(Clone, Debug)]
 pub struct Settings {
+    /// The id of this controller's node.
+    pub node_id: NodeId,
     /// The cluster's id.
     pub cluster_id: String,
     /// num.partitions.
@@ -93,8 +95,8 @@ pub struct Controller {
     controllers: BTreeMap<NodeId, RegisterControllerRecord<'static>>,
     /// When each broker's session ends.
     sessions: BTreeMap<NodeId, Monotonic>,
-    /// When each broker's last heartbeat came.
-    heard: BTreeMap<NodeId, Monotonic>,
+    /// When each broker's last two heartbeats came.
+    heard: BTreeMap<NodeId, [Monotonic; 2]>,
     /// Up to where each broker has read the metadata, as its last heartbeat says.
     read_up_to: BTreeMap<NodeId, i64>,
     /// Of brokers that are about to stop: the record that gives the last of their partitions to others.

@@ -92,9 +92,11 @@ pub(crate) fn change(
 const LEADER_STAYS: i32 = -2;
 
 /// Ends a reassignment once all replicas that it adds are in sync: those that it removes go. True when that was now.
+/// With fewer replicas than before, all that stay have to be in sync, as in Kafka.
 fn end_reassignment(next: &mut PartitionRegistration) -> bool {
     let stays = |node: &NodeId, removing: &[NodeId]| !removing.contains(node);
-    let is_over = next.adding.iter().all(|node| next.isr.contains(node))
+    let awaited = if next.adding.len() < next.removing.len() { &next.replicas } else { &next.adding };
+    let is_over = awaited.iter().all(|node| next.isr.contains(node) || next.removing.contains(node))
         && next.isr.iter().any(|node| stays(node, &next.removing));
     if (next.adding.is_empty() && next.removing.is_empty()) || !is_over {
         return false;

@@ -75,6 +75,7 @@ impl Controller {
     }
 
     /// The wish for other replicas: those that are added come first, those that go stay until the others have all.
+    /// That includes a replica which an unfinished move has added, once it may be elected.
     fn moving(
         &self,
         partition: &PartitionRegistration,
@@ -89,16 +90,16 @@ impl Controller {
         let missing = |of: &[NodeId], from: &[NodeId]| -> Vec<NodeId> {
             of.iter().copied().filter(|node| !from.contains(node)).collect()
         };
-        let (adding, removing) = (missing(wanted, &settled), missing(&settled, wanted));
+        let candidates = [&partition.isr, &partition.elr, &partition.last_known_elr];
+        let mut kept = partition.replicas.clone();
+        kept.retain(|node| settled.contains(node) || candidates.iter().any(|nodes| nodes.contains(node)));
+        let (adding, removing) = (missing(wanted, &settled), missing(&kept, wanted));
         let directory = |node: NodeId| match partition.directory_of(node) {
             open if open.is_open_dir() => self.default_directory(node),
             known => known,
         };
         let all = wanted.iter().chain(&removing).map(|node| (*node, directory(*node))).collect();
-        let isr: Vec<NodeId> =
-            partition.isr.iter().copied().filter(|node| wanted.contains(node) || removing.contains(node)).collect();
-        let isr = if isr.is_empty() { partition.isr.clone() } else { isr };
-        Ok(Wish { isr: Some(isr), replicas: Some(Replicas { all, adding, removing }), ..Wish::default() })
+        Ok(Wish { replicas: Some(Replicas { all, adding, removing }), ..Wish::default() })
     }
 
     /// ListPartitionReassignments: all that are under way, or those of the partitions that are named.

@@ -122,6 +122,7 @@ mod tests {
 
     fn controller() -> Controller {
         let settings = Settings {
+            node_id: base::NodeId(1),
             cluster_id: "c".to_owned(),
             num_partitions: 1,
             default_replication_factor: 1,

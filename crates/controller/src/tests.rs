@@ -37,6 +37,7 @@ impl Rig {
     /// With configs of the node's file.
     fn with_file(brokers: i32, file: &[(&str, &str)]) -> Rig {
         let settings = Settings {
+            node_id: base::NodeId(1),
             cluster_id: "c".into(),
             num_partitions: 2,
             default_replication_factor: 1,

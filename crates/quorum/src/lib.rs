@@ -51,6 +51,8 @@ pub use status::{ReplicaStatus, Status};
 pub const METADATA_TOPIC: &str = "__cluster_metadata";
 /// The folder of the metadata log.
 pub const METADATA_DIR: &str = "__cluster_metadata-0";
+/// An empty file there: this disk has been a voter's, so `controller.quorum.auto.join.enable` does not add it again.
+const JOINED: &str = "auto-joined";
 
 /// Records that room is kept for while none waits.
 const PENDING_KEPT: usize = 64;
@@ -270,16 +272,17 @@ impl MetadataQuorum {
         self.if_active(self.submit(remove).map(drop))
     }
 
-    /// Gives partitions back to their preferred leaders. Does nothing where the controller is not active.
+    /// Holds the elections that `elect` decides on: [`Controller::balance`] or [`Controller::elect_unclean`]. Does
+    /// nothing where the controller is not active.
     ///
     /// # Errors
     /// When the metadata log has failed.
-    pub fn balance(&self) -> Result<(), Refusal> {
+    pub fn hold_elections(&self, elect: fn(&Controller) -> Vec<VersionedRecord>) -> Result<(), Refusal> {
         if !self.is_active() {
             return Ok(());
         }
-        let balance = |controller: &mut Controller, _| Ok(Decision { records: controller.balance(), reply: () });
-        self.if_active(self.submit(balance).map(drop))
+        let decide = |controller: &mut Controller, _| Ok(Decision { records: elect(controller), reply: () });
+        self.if_active(self.submit(decide).map(drop))
     }
 
     /// Whether the controller of this node is the active one.

@@ -73,19 +73,24 @@ pub fn balanced(spots: &[Spot], brokers: &Brokers) -> Vec<Move> {
 }
 
 impl Admin {
-    /// All partitions, and the brokers that serve.
+    /// All partitions, and the brokers that serve. A partition that is being moved has the replicas that it will have.
     ///
     /// # Errors
     /// When no broker answers.
     pub async fn places(&self) -> Result<(Vec<Spot>, Brokers), Error> {
         let serving = self.describe_cluster().await?.brokers.into_iter().filter(|(_, is_fenced)| !is_fenced);
         let brokers = serving.map(|(node, _)| (node.id, node.rack)).collect();
+        // Asked first: the metadata has the new replicas of a move that ends in between.
+        let moves = self.reassignments().await?;
+        let moves: BTreeMap<_, _> = moves.iter().map(|one| ((&one.topic, one.partition), one)).collect();
         let topics = self.list_topics().await?;
         let spots = topics.iter().flat_map(|topic| {
-            let spot = |partition: &crate::metadata::PartitionMetadata| Spot {
-                topic: topic.name.clone(),
-                partition: partition.partition,
-                replicas: partition.replicas.clone(),
+            let spot = |partition: &crate::metadata::PartitionMetadata| {
+                let replicas = match moves.get(&(&topic.name, partition.partition)) {
+                    Some(one) => one.replicas.iter().copied().filter(|node| !one.removing.contains(node)).collect(),
+                    None => partition.replicas.clone(),
+                };
+                Spot { topic: topic.name.clone(), partition: partition.partition, replicas }
             };
             topic.partitions.iter().map(spot).collect::<Vec<_>>()
         });

@@ -247,18 +247,57 @@ fn leadership_comes_back_to_the_preferred_replica() {
     assert!(rig.ask(&preferred).replica_election_results.is_empty(), "nothing had to change");
 }
 
+fn reassign(rig: &mut Rig, replicas: Option<Vec<i32>>) -> ErrorCode {
+    let partitions = vec![ReassignablePartition { partition_index: 0, replicas, ..Default::default() }];
+    let topics = vec![ReassignableTopic { name: Cow::Borrowed("t"), partitions, ..Default::default() }];
+    let reply = rig.ask(&AlterPartitionReassignmentsRequest { topics, ..Default::default() });
+    ErrorCode::from_code(reply.responses[0].partitions[0].error_code).unwrap()
+}
+
+/// The second move used to drop all replicas that the first one had added, and their nodes deleted them.
+#[test]
+fn i1_a_move_that_replaces_another_keeps_the_replicas_that_may_be_the_only_complete_ones() {
+    for (mut rig, gone) in [(rig(), &[1][..]), (eligible_rig(), &[1]), (eligible_rig(), &[1, 2])] {
+        assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
+        assert_eq!(reassign(&mut rig, Some(vec![2, 3])), ErrorCode::None);
+        assert_eq!(alter(&mut rig, &[(1, 1), (2, 2)], |_| {}).0, 0);
+        gone.iter().for_each(|node| rig.gone(*node));
+        assert_eq!(reassign(&mut rig, Some(vec![1, 3])), ErrorCode::None);
+        let now = partition(&rig);
+        assert_eq!((ids(&now.replicas), ids(&now.removing)), (vec![1, 3, 2], vec![2]));
+    }
+}
+
+/// As in Kafka. It used to end at once, and leave one replica in sync of two.
+#[test]
+fn a_move_to_fewer_replicas_ends_when_all_of_them_are_in_sync() {
+    let mut rig = rig();
+    assert_eq!(alter(&mut rig, &[(1, 1), (2, 2)], |_| {}).0, 0);
+    assert_eq!(reassign(&mut rig, Some(vec![1, 3])), ErrorCode::None);
+    assert_eq!(ids(&partition(&rig).isr), [1, 2]);
+    assert_eq!(alter(&mut rig, &[(1, 1), (2, 2), (3, 3)], |_| {}), (0, vec![1, 3]));
+    assert_eq!(ids(&partition(&rig).replicas), [1, 3]);
+}
+
+/// One late heartbeat used to make the next session up to 8 s long.
+#[test]
+fn a_session_grows_only_for_a_broker_whose_heartbeats_are_always_far_apart() {
+    for (heartbeats_ms, session_ms) in [([0, 500, 2_500], 3_000), ([0, 2_000, 4_000], 8_000)] {
+        let mut rig = rig();
+        rig.controller.settings.session_timeout_ms = 3_000;
+        for at in heartbeats_ms {
+            rig.controller.heartbeat(Monotonic(0).plus_millis(at), &heartbeat(2, 2, &[]), Offset(0)).unwrap();
+        }
+        assert_eq!(rig.controller.sessions[&NodeId(2)], Monotonic(0).plus_millis(heartbeats_ms[2] + session_ms));
+    }
+}
+
 #[test]
 fn partitions_move_to_other_brokers_and_stay_when_that_is_cancelled() {
     let mut rig = rig();
     let decision = rig.controller.register_broker(Monotonic(0), &registration(4), Offset(4)).unwrap();
     rig.commit(decision);
     rig.back(4);
-    let reassign = |rig: &mut Rig, replicas: Option<Vec<i32>>| {
-        let partitions = vec![ReassignablePartition { partition_index: 0, replicas, ..Default::default() }];
-        let topics = vec![ReassignableTopic { name: Cow::Borrowed("t"), partitions, ..Default::default() }];
-        let reply = rig.ask(&AlterPartitionReassignmentsRequest { topics, ..Default::default() });
-        ErrorCode::from_code(reply.responses[0].partitions[0].error_code).unwrap()
-    };
     assert_eq!(reassign(&mut rig, None), ErrorCode::NoReassignmentInProgress);
     assert_eq!(reassign(&mut rig, Some(vec![9, 1, 3])), ErrorCode::InvalidReplicaAssignment);
     assert_eq!(reassign(&mut rig, Some(vec![4, 1, 3])), ErrorCode::None);

@@ -11,6 +11,7 @@ const NOW: i64 = 1_000 * DAY;
 
 fn controller(tokens: Option<TokenRules>) -> Controller {
     let settings = Settings {
+        node_id: base::NodeId(1),
         cluster_id: "c".to_owned(),
         num_partitions: 1,
         default_replication_factor: 1,

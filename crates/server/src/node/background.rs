@@ -7,6 +7,7 @@ use crate::node::flush::checkpoint;
 use crate::node::lifecycle::Lifecycle;
 use crate::node::watches::Watches;
 use base::{ErrorCode, Monotonic, Timestamp};
+use controller::Controller;
 use disks::LogDirHandle;
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use quorum::SnapshotPolicy;
@@ -23,6 +24,9 @@ const RELEASE_INTERVAL_MS: i64 = 2_000;
 
 /// How often files with keys and certificates are looked at.
 const CREDENTIALS_INTERVAL_MS: i64 = 5_000;
+
+/// How often the controller looks for partitions without a leader whose topic has come to allow unclean elections.
+const LEADERLESS_INTERVAL_MS: i64 = 2_000;
 
 /// How long the controller may take to note where partitions are.
 const ASSIGN_TIMEOUT: Duration = Duration::from_secs(10);
@@ -92,6 +96,7 @@ pub(crate) struct Background {
     /// How often a leader looks for followers that lag behind.
     lagging: Every,
     balancing: Every,
+    leaderless: Every,
     old_tokens: Every,
     watches: Watches,
 }
@@ -113,6 +118,7 @@ impl Background {
             no_op: every("metadata.max.idle.interval.ms"),
             lagging: Every::new(now, broker.config.number("replica.lag.time.max.ms") / 2),
             balancing: Every::new(now, balance_interval_ms(&broker)),
+            leaderless: Every::new(now, LEADERLESS_INTERVAL_MS),
             old_tokens: every("delegation.token.expiry.check.interval.ms"),
             watches: Watches::default(),
             broker,
@@ -171,7 +177,10 @@ impl Background {
             done = done.and(quorum.say_alive());
         }
         if self.balancing.is_due(now) {
-            done = done.and(quorum.balance());
+            done = done.and(quorum.hold_elections(Controller::balance));
+        }
+        if self.leaderless.is_due(now) {
+            done = done.and(quorum.hold_elections(Controller::elect_unclean));
         }
         if self.old_tokens.is_due(now) {
             done = done.and(quorum.remove_old_tokens());

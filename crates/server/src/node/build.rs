@@ -296,6 +296,7 @@ fn group_protocols(config: &NodeConfig) -> GroupProtocols {
 
 fn controller(config: &NodeConfig, cluster_id: &str, rng: &mut SeededRng) -> Controller {
     let settings = Settings {
+        node_id: base::NodeId(config.node_id),
         cluster_id: cluster_id.to_owned(),
         num_partitions: config.num_partitions,
         default_replication_factor: config.default_replication_factor,
