@@ -153,7 +153,11 @@ pub fn load(
     let Snapshot { id: newest, image, voters } = Snapshot::newest(disk.as_ref(), &dir)?;
     let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
     let mut log = log_from(start, disk, config, &dir, found, progress)?;
-    let settings = settings(config, found.directory_id, bootstrap.voters, &dir)?;
+    let mut settings = settings(config, found.directory_id, bootstrap.voters, &dir)?;
+    if settings.joins {
+        let joined = dir.join(super::JOINED);
+        settings.joins = disk.read(&joined).map_err(DiskError::on("read", &joined))?.is_none();
+    }
     let first = match voters {
         Some(voters) => VoterHistory::new(Offset(start.0 - 1), voters),
         None => VoterHistory::new(Offset::NONE, settings.voters.clone()),

@@ -19,6 +19,8 @@ pub struct Status {
     pub kraft_version: i16,
     /// Everything below is committed.
     pub high_watermark: Offset,
+    /// The first offset of this node's own log. A snapshot holds what was before.
+    pub log_start: Offset,
     /// The end of this node's own log.
     pub log_end: Offset,
     /// Itself among them.
@@ -72,6 +74,7 @@ impl Status {
             epoch: quorum.epoch(),
             kraft_version: quorum.voter_history().latest().kraft_version,
             high_watermark: quorum.high_watermark(),
+            log_start: quorum.log().floor().end,
             log_end: quorum.log_end(),
             voters: voters.collect(),
             observers: observers.map(|(node, state)| seen(*node, state.directory_id, state.log_end)).collect(),

@@ -215,6 +215,10 @@ impl MetadataQuorum {
                 }
             }
         }
+        if inner.quorum.end_joining() {
+            let path = self.dir.join(super::JOINED);
+            self.disk.replace(&path, &[]).map_err(DiskError::on("write", &path))?;
+        }
         let status = super::Status::of(&inner.quorum, self.node, &inner.nodes);
         let leader = status.leader;
         if self.status.swap(status.into()).leader != leader {

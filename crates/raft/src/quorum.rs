@@ -79,7 +79,8 @@ pub struct Settings {
     /// Numbers of the addresses in `controller.quorum.bootstrap.servers`, none of them a node's. An observer that knows
     /// no voter asks there for the leader.
     pub bootstrap: Vec<NodeId>,
-    /// `controller.quorum.auto.join.enable`: an observer that has caught up asks to become a voter (KIP-1186).
+    /// `controller.quorum.auto.join.enable`: an observer that has caught up asks to become a voter (KIP-1186). False
+    /// for a node that has been one with this disk.
     pub joins: bool,
     /// The timeouts.
     pub timing: Timing,

@@ -76,6 +76,12 @@ impl VoterHistory {
         &self.sets[known.saturating_sub(1)].1
     }
 
+    /// Whether a record below `end` names this node with this metadata directory as a voter.
+    pub(crate) fn has_had(&self, node: NodeId, directory_id: Uuid, end: Offset) -> bool {
+        let mut earlier = self.sets.iter().take_while(|(offset, _)| *offset < end);
+        earlier.any(|(_, set)| set.voters.get(&node).is_some_and(|voter| voter.directory_id == directory_id))
+    }
+
     /// Takes a control record of the log into account.
     ///
     /// # Errors

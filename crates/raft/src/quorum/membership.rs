@@ -187,6 +187,15 @@ impl Quorum {
         }
     }
 
+    /// Ends this node's wish to join once it has been a voter, so that it stays out when it is removed (R18). True when
+    /// that was now. The server then remembers it for this disk: see [`super::Settings::joins`].
+    pub fn end_joining(&mut self) -> bool {
+        let me = &self.settings.me;
+        let ends = self.settings.joins && self.voters.has_had(me.node, me.directory_id, self.high_watermark);
+        self.settings.joins &= !ends;
+        ends
+    }
+
     /// The change that makes the voters' record say of this node what is true.
     fn wish(&self, is_told: bool) -> Option<VoterChange> {
         let (voters, me) = (self.voters.latest(), &self.settings.me);
