@@ -6,7 +6,7 @@ use crate::disk::LyingDisk;
 use crate::model::LOCK_MS;
 use crate::options::{Options, Subject, numbered};
 use crate::peers::OfProcess;
-use base::{Clock, Monotonic, NodeId, SeededRng, Timestamp, Uuid};
+use base::{Clock, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use record::control::{Voter, VoterEndpoint, Voters};
@@ -151,6 +151,13 @@ impl Machine {
         (self.is_dark, self.leaves_until) = (false, None);
         self.node = Some(node);
         Ok(())
+    }
+
+    /// The end of the newest snapshot of the metadata on its disk, or 0. A listing sets off none of the disk's faults.
+    pub(crate) fn snapshot_end(&self) -> Offset {
+        let files = self.disk.list(&Path::new("/d1").join(quorum::METADATA_DIR)).expect("the metadata dir is there");
+        let snapshots = files.iter().filter_map(|file| raft::SnapshotId::parse(&file.name));
+        snapshots.map(|snapshot| snapshot.end_offset).max().unwrap_or(Offset::ZERO)
     }
 
     /// The disk has done something wrong since the node was started.

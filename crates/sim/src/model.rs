@@ -27,7 +27,7 @@ pub(crate) use shares::{Asked, LOCK_MS, Shares};
 pub(crate) use topics::{Change, Topic, Topics};
 
 use crate::world::LEDGER;
-use base::{NodeId, Uuid};
+use base::{NodeId, Offset, Uuid};
 use server::{PartitionView, SteppedNode};
 use std::collections::BTreeMap;
 
@@ -299,14 +299,23 @@ impl Model {
             let confirmed = self.logs.get(&key).map_or(0, LogModel::confirmed_end);
             let found = self.replicas.look_at_partition(at, key, view, confirmed);
             self.check(found.map_err(|what| format!("{}: {what}", view.partition)));
+            if view.leads && view.leader_epoch.0 == self.replicas.leader_epoch(key) {
+                self.check(self.groups.look_at_leader(&view.partition.topic, key.1, view.log_end.0));
+            }
         }
         (self.seen.controllers, self.seen.leaders) = self.replicas.elections();
         self.seen.reached = self.branches.reached;
     }
 
     /// Checks what a node takes for committed against what all nodes have, after a step.
-    pub(crate) fn look_at_committed(&mut self, node: NodeId, views: &[PartitionView], quorum: quorum::Status) {
-        let has_cut = self.committed.look_at_quorum(node, quorum);
+    pub(crate) fn look_at_committed(
+        &mut self,
+        node: NodeId,
+        views: &[PartitionView],
+        quorum: quorum::Status,
+        snapshot_end: Offset,
+    ) {
+        let has_cut = self.committed.look_at_quorum(node, quorum, snapshot_end);
         self.branches.reached.note_if(has_cut == Ok(true), Branch::MetadataCut);
         self.check(has_cut.map(drop));
         for view in views.iter().filter(|view| !view.is_offline) {

@@ -303,7 +303,7 @@ impl World {
             _ => {
                 let quorum = node.quorum();
                 self.model.look_at_replicas(at, &views, &quorum);
-                self.model.look_at_committed(base::NodeId(at as i32 + 1), &views, quorum);
+                self.model.look_at_committed(base::NodeId(at as i32 + 1), &views, quorum, machine.snapshot_end());
                 self.model.look_at_candidate(at, node, &views, machine.was_wiped);
                 self.model.branches.look_at_metadata(at, node.metadata());
             }

@@ -3,6 +3,8 @@
 
 #[path = "../src/model/committed.rs"]
 mod committed;
+#[path = "../src/model/groups.rs"]
+mod groups;
 #[path = "../src/model/jumps.rs"]
 mod jumps;
 #[path = "../src/model/transcript.rs"]
@@ -10,12 +12,15 @@ mod transcript;
 
 use base::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 use committed::Committed;
+use groups::Groups;
 use jumps::Jumps;
 use quorum::{ReplicaStatus, Status};
 use transcript::{Source, Transcript};
 
 /// A topic id and a partition, as the model has it.
 type Key = (Uuid, i32);
+
+const SNAPSHOT_END: Offset = Offset(20);
 
 #[test]
 fn a_jump_ahead_counts_after_it_is_taken_back_and_a_jump_back_does_not() {
@@ -65,6 +70,7 @@ fn status(epoch: i32, high_watermark: i64, log_end: i64) -> Status {
         epoch: LeaderEpoch(epoch),
         kraft_version: 0,
         high_watermark: Offset(high_watermark),
+        log_start: Offset::ZERO,
         log_end: Offset(log_end),
         voters: (1..=3).map(voter).collect(),
         observers: Vec::new(),
@@ -78,11 +84,13 @@ fn i9_each_breach_by_a_quorum_is_found_out() {
         (1, status(1, 4, 9), "goes back"),
         (1, status(1, 6, 9), "commits 6"),
         (3, status(3, 0, 4), "ends at 4"),
+        (2, Status { log_start: Offset(21), ..status(1, 21, 21) }, "snapshots end at 20"),
+        (1, Status { log_start: Offset(20), ..status(1, 20, 20) }, "has loaded a snapshot"),
     ] {
         let mut committed = Committed::default();
-        assert_eq!(committed.look_at_quorum(NodeId(2), status(1, 0, 5)), Ok(false));
-        assert_eq!(committed.look_at_quorum(NodeId(1), status(1, 5, 9)), Ok(false));
-        let found = committed.look_at_quorum(NodeId(node), next);
+        assert_eq!(committed.look_at_quorum(NodeId(2), status(1, 0, 5), SNAPSHOT_END), Ok(false));
+        assert_eq!(committed.look_at_quorum(NodeId(1), status(1, 5, 9), SNAPSHOT_END), Ok(false));
+        let found = committed.look_at_quorum(NodeId(node), next, SNAPSHOT_END);
         assert!(found.as_ref().is_err_and(|what| what.contains(breach)), "{found:?}");
     }
 }
@@ -90,8 +98,21 @@ fn i9_each_breach_by_a_quorum_is_found_out() {
 #[test]
 fn a_cut_is_told_and_a_restart_may_forget_the_high_watermark() {
     let mut committed = Committed::default();
-    assert_eq!(committed.look_at_quorum(NodeId(3), status(1, 5, 9)), Ok(false));
-    assert_eq!(committed.look_at_quorum(NodeId(3), status(2, 5, 7)), Ok(true));
+    assert_eq!(committed.look_at_quorum(NodeId(3), status(1, 5, 9), SNAPSHOT_END), Ok(false));
+    assert_eq!(committed.look_at_quorum(NodeId(3), status(2, 5, 7), SNAPSHOT_END), Ok(true));
     committed.ended(NodeId(3));
-    assert_eq!(committed.look_at_quorum(NodeId(3), status(2, 0, 6)), Ok(false));
+    assert_eq!(committed.look_at_quorum(NodeId(3), status(2, 0, 6), SNAPSHOT_END), Ok(false));
+}
+
+#[test]
+fn i14_each_breach_by_a_group_is_found_out() {
+    let mut groups = Groups::default();
+    let (kept, tag) = groups.ask("crew", "alpha", 0, 7, 1);
+    let (refused, refused_tag) = groups.ask("crew", "alpha", 0, 9, 2);
+    groups.confirm(&kept, 3);
+    groups.refuse(&refused);
+    assert_eq!([6, 7].map(|log_end| groups.look_at_leader("alpha", 0, log_end).is_ok()), [false, true]);
+    let reads = [(7, &*tag), (9, &*refused_tag), (-1, "")];
+    assert_eq!(reads.map(|found| groups.read("crew", "alpha", 0, found, 4).is_ok()), [true, false, false]);
+    assert_eq!(["a", "a", "b"].map(|member| groups.own("crew", 1, 0, member).is_ok()), [true, true, false]);
 }

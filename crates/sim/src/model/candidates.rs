@@ -57,8 +57,11 @@ impl Candidates {
         for topic in image.topics().iter() {
             for (index, partition) in topic.partitions_from(0) {
                 self.partitions.entry((topic.id(), index)).or_default().was_alone |= partition.replicas.len() == 1;
-                if !has_sound_elr(partition) {
-                    return Err(format!("I8: ISR and ELR of {}-{index} do not fit: {partition:?}", topic.name()));
+                if !has_sound_elr(partition) || !names_only_replicas(partition) {
+                    return Err(format!(
+                        "I8: replicas, ISR and ELR of {}-{index} do not fit: {partition:?}",
+                        topic.name()
+                    ));
                 }
             }
         }
@@ -111,4 +114,11 @@ impl Candidates {
 fn has_sound_elr(partition: &PartitionRegistration) -> bool {
     let has_enough = partition.isr.len() >= IN_SYNC_MIN.min(partition.replicas.len());
     partition.elr.iter().all(|node| !has_enough && !partition.isr.contains(node))
+}
+
+/// A node deletes a partition of which it is no replica, so it must be no candidate either.
+fn names_only_replicas(partition: &PartitionRegistration) -> bool {
+    let leader = [partition.leader].into_iter().filter(|leader| *leader != NodeId::NONE);
+    let candidates = partition.isr.iter().chain(&partition.elr).chain(&partition.last_known_elr);
+    candidates.copied().chain(leader).all(|node| partition.replicas.contains(&node))
 }

@@ -35,15 +35,25 @@ impl Committed {
         Ok(())
     }
 
-    /// Checks a node's view of the quorum. Returns whether it has cut its metadata log since the last look.
-    pub(crate) fn look_at_quorum(&mut self, node: NodeId, now: Status) -> Result<bool, String> {
-        let Status { epoch, high_watermark, log_end, .. } = now;
+    /// Checks a node's view of the quorum; the newest snapshot on its disk ends at `snapshot_end`. Returns whether it
+    /// has cut its metadata log since the last look.
+    pub(crate) fn look_at_quorum(&mut self, node: NodeId, now: Status, snapshot_end: Offset) -> Result<bool, String> {
+        let Status { epoch, high_watermark, log_start, log_end, .. } = now;
+        if snapshot_end < log_start {
+            return Err(format!(
+                "I9: the log of node {node} starts at {log_start}, its snapshots end at {snapshot_end}"
+            ));
+        }
         let furthest = self.furthest.entry(node).or_insert(log_end);
         *furthest = log_end.max(*furthest);
         let before = self.statuses.remove(&node).unwrap_or_else(|| now.clone());
         if epoch < before.epoch || high_watermark < before.high_watermark {
             let was = format!("epoch {} and high watermark {}", before.epoch, before.high_watermark);
             return Err(format!("I9: node {node} goes back from {was} to {epoch} and {high_watermark}"));
+        }
+        // Only a snapshot from another node makes a log start beyond its former end.
+        if now.leader == node && log_start > before.log_end {
+            return Err(format!("I9: node {node} leads, and has loaded a snapshot that ends at {log_start}"));
         }
         let (committed, committed_in) = self.metadata;
         if now.leader == node && epoch >= committed_in && log_end < committed {

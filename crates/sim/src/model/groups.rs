@@ -20,6 +20,8 @@ type Register = (String, String, i32);
 #[derive(Debug, Default)]
 pub(crate) struct Groups {
     commits: BTreeMap<Register, Vec<Commit>>,
+    /// The highest offset that any group was told to be committed, by topic and partition.
+    highest: BTreeMap<String, BTreeMap<i32, i64>>,
     owners: BTreeMap<(String, i32, i32), String>,
     next_tag: u64,
 }
@@ -45,6 +47,20 @@ impl Groups {
     pub(crate) fn confirm(&mut self, handle: &Handle, step: u64) {
         if let Some(commit) = self.commits.get_mut(&handle.register).and_then(|commits| commits.get_mut(handle.at)) {
             commit.confirmed = Some(step);
+            let (_, topic, partition) = &handle.register;
+            let highest = self.highest.entry(topic.clone()).or_default().entry(*partition).or_default();
+            *highest = commit.offset.max(*highest);
+        }
+    }
+
+    /// Checks that no committed offset is beyond the log of a partition's newest leader (I14). Clients commit only what
+    /// they have been shown.
+    pub(crate) fn look_at_leader(&self, topic: &str, partition: i32, log_end: i64) -> Result<(), String> {
+        match self.highest.get(topic).and_then(|highest| highest.get(&partition)) {
+            Some(highest) if *highest > log_end => {
+                Err(format!("I14: offset {highest} of {topic}-{partition} is committed, the log ends at {log_end}"))
+            }
+            _ => Ok(()),
         }
     }
 

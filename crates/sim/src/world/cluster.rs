@@ -3,11 +3,13 @@
 
 use super::World;
 use crate::clients::ADMIN;
+use crate::machine::Machine;
 use crate::model::{Branch, Key};
 use base::{Clock, NodeId, Offset, Uuid};
-use net::Outbound;
+use net::{Address, Outbound};
 use protocol::ApiKey;
 use protocol::frame;
+use protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
 use protocol::messages::delete_records_request::DeleteRecordsRequest;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::fetch_request::FetchRequest;
@@ -183,9 +185,14 @@ impl World {
         }
     }
 
-    /// An operator takes a voter out of the quorum, who comes back by itself. The answer is lost.
-    pub(super) fn remove_voter(&mut self, at: usize) {
+    /// An operator adds a node that is no voter, or else takes a voter out of the quorum. The answer is lost.
+    pub(super) fn change_voters(&mut self, at: usize) {
         let Some(quorum) = self.machines[at].node.as_ref().map(SteppedNode::quorum) else { return };
+        let votes = |at: &usize| quorum.voters.iter().any(|voter| voter.node == NodeId(*at as i32 + 1));
+        let outside = (0..self.machines.len()).find(|at| !votes(at)).filter(|_| self.scheduler.below(4) > 0);
+        if let Some((outside, leader)) = outside.zip(quorum.leader_address.as_ref()) {
+            return self.add_voter(at, outside, leader);
+        }
         let any = self.scheduler.below(quorum.voters.len().max(1) as u64) as usize;
         let Some((voter, leader)) = quorum.voters.get(any).zip(quorum.leader_address.as_ref()) else { return };
         self.trace.note("remove voter", [i64::from(voter.node.0), i64::from(quorum.leader.0), 0, 0]);
@@ -194,6 +201,26 @@ impl World {
         let request = RemoveRaftVoterRequest { cluster_id: None, voter_id, voter_directory_id, ..Default::default() };
         let outbound = Outbound::new(&request, 0, Duration::from_secs(5)).expect("it fits its version");
         self.between.lanes(at).forwarded.ask(leader, outbound, Box::new(drop));
+    }
+
+    fn add_voter(&mut self, from: usize, added: usize, leader: &Address) {
+        self.trace.note("add voter", [added as i64, 0, 0, 0]);
+        let port = Machine::controller_port(added);
+        let request = AddRaftVoterRequest {
+            cluster_id: None,
+            timeout_ms: 5_000,
+            voter_id: added as i32 + 1,
+            voter_directory_id: self.machines[added].directory,
+            listeners: vec![Listener {
+                name: "CONTROLLER".into(),
+                host: "127.0.0.1".into(),
+                port,
+                ..Default::default()
+            }],
+            ..AddRaftVoterRequest::default()
+        };
+        let outbound = Outbound::new(&request, 0, Duration::from_secs(5)).expect("it fits its version");
+        self.between.lanes(from).forwarded.ask(leader, outbound, Box::new(drop));
     }
 
     /// Whether every machine is a voter with the disk that it has now, and the record that says so is committed.

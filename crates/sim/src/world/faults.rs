@@ -26,7 +26,7 @@ impl World {
                 0..=3 => return self.network_fault(at),
                 4 if faults.power_cuts => return self.outage(),
                 5..=7 if self.options.has_wipes() => return self.wipe(at),
-                5 | 6 if self.options.is_founded() => return self.remove_voter(at),
+                5 | 6 if self.options.is_founded() => return self.change_voters(at),
                 _ => {}
             }
         }
