@@ -4,6 +4,7 @@
 //! The list of APIs that Kafka serves comes from a live Kafka (`cargo xtask diff`), so it is read off the page itself.
 
 use crate::report::{self, Lines, Served};
+use crate::{Answers, heard};
 use protocol::ApiKey;
 use std::path::PathBuf;
 
@@ -18,9 +19,10 @@ fn path() -> PathBuf {
 }
 
 /// Compares the checked-in page, or with `THALWEG_DIFFERENTIAL_RENEW` writes it.
-pub(crate) fn check(kafka: &Lines, ours: &Lines, we_serve: &Served) {
+pub(crate) fn check(kafka: &Answers, ours: &Answers, we_serve: &Served) {
     let there = std::fs::read_to_string(path()).expect("the page is there");
-    let wanted = renewed(&there, kafka, ours, we_serve).expect("the page has a part about requests");
+    let wanted = renewed(&there, &kafka.lines, &ours.lines, we_serve).expect("the page has a part about requests");
+    let wanted = wanted + &heard::page(&kafka.heard, &ours.heard);
     if std::env::var_os("THALWEG_DIFFERENTIAL_RENEW").is_some() {
         std::fs::write(path(), wanted).expect("the page is written");
         return;

@@ -26,8 +26,8 @@ pub(crate) fn tree(debug: &str) -> Value {
 /// The canonical line of a Debug text.
 pub(crate) fn canonical(debug: &str, version: i16) -> String {
     let mut value = tree(debug);
-    if !ORDERED.iter().any(|response| debug.starts_with(response)) {
-        sort("", &mut value);
+    if let Some((_, lists)) = UNORDERED.iter().find(|(api, _)| debug.starts_with(&format!("{api}Response "))) {
+        sort("", &mut value, lists);
     }
     let mut out = String::new();
     render(&value, &mut out);
@@ -46,7 +46,7 @@ const SILENT: &[&str] = &[
 ];
 
 /// Names that a step made for this version are the same name in every version: `-v3` becomes `-vN`.
-fn without_version(text: &str, version: i16) -> String {
+pub(crate) fn without_version(text: &str, version: i16) -> String {
     let tag = format!("-v{version}");
     let mut out = String::with_capacity(text.len());
     let mut rest = text;
@@ -175,33 +175,33 @@ fn plain(name: &str, value: &Value) -> String {
     out
 }
 
-/// Lists whose order Kafka takes from a hash map.
-const UNORDERED: &[&str] = &[
-    "configs",
-    "config_resources",
-    "topics",
-    "responses",
-    "results",
-    "partitions",
-    "partition_responses",
-    "supported_features",
-    "finalized_features",
-    "groups",
-    "topic_partitions",
-    "results_by_partition",
+/// The lists of each API whose order Kafka takes from a hash map, or shuffles. All others have to be in Kafka's order.
+const UNORDERED: &[(&str, &[&str])] = &[
+    ("AddPartitionsToTxn", &["results_by_partition"]),
+    ("AlterUserScramCredentials", &["results"]),
+    ("ApiVersions", &["supported_features", "finalized_features"]),
+    ("CreateTopics", &["topics"]),
+    ("DeleteTopics", &["responses"]),
+    ("DescribeConfigs", &["configs"]),
+    ("DescribeLogDirs", &["topics", "partitions"]),
+    ("DescribeUserScramCredentials", &["results"]),
+    ("Fetch", &["responses"]),
+    ("ListConfigResources", &["config_resources"]),
+    ("ListGroups", &["groups"]),
+    ("Metadata", &["topics"]),
+    ("OffsetDelete", &["partitions"]),
+    ("Produce", &["responses", "partition_responses"]),
+    ("WriteTxnMarkers", &["partitions"]),
 ];
 
-/// Responses whose lists Kafka orders.
-const ORDERED: &[&str] = &["DescribeTopicPartitionsResponse "];
-
-/// Puts what has no order into one.
-fn sort(name: &str, value: &mut Value) {
+/// Sorts the fields that are named in `lists`. `name` is that of the field which has `value`.
+fn sort(name: &str, value: &mut Value, lists: &[&str]) {
     match value {
-        Value::Struct(fields) => fields.iter_mut().for_each(|(name, value)| sort(name, value)),
-        Value::Tuple(_, values) => values.iter_mut().for_each(|value| sort("", value)),
+        Value::Struct(fields) => fields.iter_mut().for_each(|(name, value)| sort(name, value, lists)),
+        Value::Tuple(_, values) => values.iter_mut().for_each(|value| sort("", value, lists)),
         Value::List(values) => {
-            values.iter_mut().for_each(|value| sort("", value));
-            if UNORDERED.contains(&name) {
+            values.iter_mut().for_each(|value| sort("", value, lists));
+            if lists.contains(&name) {
                 values.sort_by_cached_key(rendered);
             }
         }
@@ -276,4 +276,14 @@ fn shown(name: &str, value: &Value) -> Option<String> {
         },
         _ => None,
     }
+}
+
+/// The negative control.
+#[test]
+fn another_order_is_a_difference_unless_kafka_has_none() {
+    let is_same = |api: &str| {
+        let line = |topics: &str| canonical(&format!("{api}Response {{ topics: [{topics}] }}"), 0);
+        line("1, 2") == line("2, 1")
+    };
+    assert_eq!(["ListOffsets", "Metadata"].map(is_same), [false, true]);
 }

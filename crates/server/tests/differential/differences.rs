@@ -17,6 +17,7 @@ const AUTHORIZER: &str = "Kafka's authorizer has this config for itself, and sho
 const LOGGERS: &str = "it is the level that the node was started with, and Kafka was started with another";
 const SOONER: &str = "a silent host is noticed within 3 s; in Kafka after 9";
 const REPEATED: &str = "Kafka drops one of the two silently; both are appended or read, in their order";
+const RETRIES: &str = "Kafka gives the same answer, but only after its own retries have run out";
 
 /// A step's label, up to its end or to a `*`, and why it differs.
 pub(crate) const WANTED: &[(&str, &str)] = &[
@@ -86,3 +87,12 @@ pub(crate) fn reason(label: &str) -> Option<(usize, &'static str)> {
     };
     WANTED.iter().enumerate().find(|(_, (pattern, _))| matches(pattern)).map(|(at, (_, why))| (at, *why))
 }
+
+/// Steps whose answer Kafka holds back and this node does not, and why.
+pub(crate) const SOONER_THAN_KAFKA: &[(&str, &str)] = &[
+    ("DescribeShareGroupOffsets.named", RETRIES),
+    ("DescribeShareGroupOffsets.reads-v1", RETRIES),
+    ("DescribeShareGroupOffsets.reads-v2", RETRIES),
+    ("IncrementalAlterConfigs.operation-9", STUMBLES),
+    ("IncrementalAlterConfigs.operation-negative", STUMBLES),
+];

@@ -1,7 +1,12 @@
-//! The things that a transcript leaves out: when an answer came, and the words of its errors. Both brokers have to be
-//! there, so only `cargo xtask diff` compares them.
+//! The things that a transcript leaves out: when an answer came, and the words of its errors.
+//!
+//! `kafka-4.4.0-heard.txt` has Kafka's, and has to be recorded on a quiet machine. An answer that Kafka holds back must
+//! be held back here too; a busy machine can only make ours later. Texts that differ stand on the page of differences,
+//! so a changed one makes that page stale.
 
-use crate::canon::{Value, tree};
+use crate::canon::{Value, tree, without_version};
+use crate::differences::SOONER_THAN_KAFKA;
+use crate::script::{parse, transcript};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -11,18 +16,18 @@ const AT_ONCE: Duration = Duration::from_millis(100);
 const WAITED: Duration = Duration::from_millis(300);
 
 /// Of one answer.
-#[derive(Clone, Debug, Default)]
+#[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Heard {
-    pub(crate) after: Duration,
+    after: Duration,
     /// The texts of its errors, in their order.
-    pub(crate) texts: Vec<String>,
+    texts: Vec<String>,
 }
 
 impl Heard {
-    pub(crate) fn of(debug: &str, after: Duration) -> Heard {
+    pub(crate) fn of(debug: &str, version: i16, after: Duration) -> Heard {
         let mut texts = Vec::new();
         find_texts(&tree(debug), &mut texts);
-        Heard { after, texts }
+        Heard { after, texts: texts.iter().map(|text| without_version(text, version)).collect() }
     }
 }
 
@@ -49,52 +54,69 @@ fn find_texts(value: &Value, found: &mut Vec<String>) {
     }
 }
 
-/// The page's part about them.
-pub(crate) fn page(kafka: &All, ours: &All) -> String {
-    let both = || kafka.iter().filter_map(|(step, theirs)| Some((step, theirs, ours.get(step)?)));
-    let mut out = "## When answers come, and what they say\n\n".to_owned();
-    let differ = |one: Duration, other: Duration| one < AT_ONCE && other > WAITED;
-    let late: Vec<_> = both()
-        .filter(|(_, theirs, own)| differ(theirs.after, own.after) || differ(own.after, theirs.after))
-        .map(|((label, version), theirs, own)| {
-            format!("| `{label}` | {version} | {} | {} |\n", theirs.after.as_millis(), own.after.as_millis())
-        })
-        .collect();
-    out.push_str(&format!(
-        "Of {} answers, {} came at once (below {} ms) from one and after {} ms or more from the other.\n\n",
-        both().count(),
-        late.len(),
-        AT_ONCE.as_millis(),
-        WAITED.as_millis()
-    ));
-    if !late.is_empty() {
-        out.push_str("| request | version | Kafka, ms | Thalweg, ms |\n|---|---|---|---|\n");
-        out.extend(late);
-        out.push('\n');
-    }
-    let texts: BTreeSet<(&str, &str)> = both()
-        .flat_map(|(_, theirs, own)| theirs.texts.iter().zip(&own.texts))
-        .filter(|(theirs, own)| theirs != own)
-        .map(|(theirs, own)| (theirs.as_str(), own.as_str()))
-        .collect();
-    out.push_str(&format!(
-        "{} texts of errors differ. Clients show them to people and go by the codes.\n\n",
-        texts.len()
-    ));
-    out.push_str("| Kafka | Thalweg |\n|---|---|\n");
-    let cell = |text: &str| text.replace('|', "\\|").replace("\\n", " ").replace("\\\"", "\"");
-    out.extend(texts.iter().map(|(theirs, own)| format!("| {} | {} |\n", cell(theirs), cell(own))));
-    out + "\n"
+/// The answers that were waited for or have a text, as they are checked in. Tabs stand between the texts.
+pub(crate) fn recording(all: &All) -> String {
+    let has_text = |heard: &Heard| heard.texts.iter().any(|text| !text.is_empty());
+    let worth_it = all.iter().filter(|(_, heard)| heard.after > WAITED || has_text(heard));
+    let lines = worth_it.map(|((label, version), heard)| {
+        let when = if heard.after > WAITED { "waited" } else { "at-once" };
+        (label.clone(), *version, heard.texts.iter().fold(when.to_owned(), |line, text| line + "\t" + text))
+    });
+    transcript(&lines.collect::<Vec<_>>())
 }
 
+/// Reads a [`recording`].
+pub(crate) fn recorded(text: &str) -> All {
+    let heard = |line: String| {
+        let mut cells = line.split('\t');
+        let after = if cells.next() == Some("waited") { 2 * WAITED } else { Duration::ZERO };
+        Heard { after, texts: cells.map(str::to_owned).collect() }
+    };
+    parse(text).into_iter().map(|(step, line)| (step, heard(line))).collect()
+}
+
+/// The steps that `slow` has held back and `quick` has answered at once.
+pub(crate) fn only_waited_for_by<'a>(slow: &'a All, quick: &All) -> BTreeSet<&'a str> {
+    let is_quick = |step| quick.get(step).is_some_and(|heard| heard.after < AT_ONCE);
+    let steps = slow.iter().filter(|(step, heard)| heard.after > WAITED && is_quick(step));
+    steps.map(|((label, _), _)| label.as_str()).collect()
+}
+
+/// The steps that Kafka holds back, and that are answered at once here without a reason.
+pub(crate) fn too_soon<'a>(kafka: &'a All, ours: &All) -> Vec<&'a str> {
+    let has_reason = |label: &&str| SOONER_THAN_KAFKA.iter().any(|(step, _)| step == label);
+    only_waited_for_by(kafka, ours).into_iter().filter(|label| !has_reason(label)).collect()
+}
+
+/// The page's part about them.
+pub(crate) fn page(kafka: &All, ours: &All) -> String {
+    let mut out =
+        "\n### When answers come\n\nAn answer that Kafka holds back for more than 300 ms is held back here too, \
+        except these.\n\n| request | why |\n|---|---|\n"
+            .to_owned();
+    out.extend(SOONER_THAN_KAFKA.iter().map(|(label, why)| format!("| `{label}` | {why} |\n")));
+    let both = kafka.iter().filter_map(|(step, theirs)| Some(theirs.texts.iter().zip(&ours.get(step)?.texts)));
+    let texts: BTreeSet<_> = both.flatten().filter(|(theirs, own)| theirs != own && !theirs.is_empty()).collect();
+    out.push_str(&format!(
+        "\n### What errors say\n\n{} texts differ. Clients show them to people and go by the codes.\n\n\
+         | Kafka | Thalweg |\n|---|---|\n",
+        texts.len()
+    ));
+    let cell = |text: &str| text.replace('|', "\\|").replace("\\n", " ").replace("\\\"", "\"");
+    out.extend(texts.iter().map(|(theirs, own)| format!("| {} | {} |\n", cell(theirs), cell(own))));
+    out
+}
+
+/// The negative control.
 #[test]
-fn answers_that_only_one_broker_holds_back_are_told_of() {
-    let heard = |debug: &str, millis: u64| Heard::of(debug, Duration::from_millis(millis));
-    let all = |heard: Heard| All::from([(("Fetch.deleted-topic".to_owned(), 13), heard)]);
-    let kafka = all(heard("R { responses: [P { error_message: Some(\"No such topic.\") }] }", 505));
-    let slow = page(&kafka, &all(heard("R { responses: [P { error_message: Some(\"No such topic.\") }] }", 502)));
-    assert!(slow.contains("Of 1 answers, 0 came at once") && slow.contains("0 texts"), "{slow}");
-    let quick = page(&kafka, &all(heard("R { responses: [P { error_message: Some(\"topic is gone\") }] }", 1)));
-    assert!(quick.contains("| `Fetch.deleted-topic` | 13 | 505 | 1 |"), "{quick}");
-    assert!(quick.contains("| No such topic. | topic is gone |"), "{quick}");
+fn an_answer_that_comes_too_soon_or_has_other_words_is_noticed() {
+    let heard = |text: &str, millis: u64| {
+        let debug = format!("R {{ responses: [P {{ error_message: Some({text:?}) }}] }}");
+        All::from([(("Fetch.deleted-topic".to_owned(), 13), Heard::of(&debug, 13, Duration::from_millis(millis)))])
+    };
+    let kafka = recorded(&recording(&heard("No such topic.", 505)));
+    let (same, other) = (heard("No such topic.", 502), heard("topic is gone", 1));
+    assert_eq!([too_soon(&kafka, &same), too_soon(&kafka, &other)], [vec![], vec!["Fetch.deleted-topic"]]);
+    assert!(page(&kafka, &same).contains("0 texts differ"));
+    assert!(page(&kafka, &other).contains("| No such topic. | topic is gone |"));
 }

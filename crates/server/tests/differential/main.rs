@@ -51,11 +51,34 @@ use script::{Script, parse, transcript};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+const LINES: &str = "kafka-4.4.0.txt";
+const HEARD: &str = "kafka-4.4.0-heard.txt";
 const HEADER: &str =
     "# What Apache Kafka 4.4.0 answers to the steps in this folder; recorded as main.rs says, not written.\n";
 
-fn run(address: &str) -> Vec<(String, i16, String)> {
-    played(address).lines
+/// Everything that a broker has answered.
+struct Answers {
+    lines: report::Lines,
+    heard: heard::All,
+}
+
+impl Answers {
+    fn of(address: &str) -> Answers {
+        let script = played(address);
+        Answers { lines: parse(&transcript(&script.lines)), heard: script.heard }
+    }
+
+    fn recorded() -> Answers {
+        let read = |name| std::fs::read_to_string(golden(name)).expect("Kafka's answers are checked in");
+        Answers { lines: parse(&read(LINES)), heard: heard::recorded(&read(HEARD)) }
+    }
+}
+
+fn record(kafka: &str) {
+    let script = played(kafka);
+    for (name, text) in [(LINES, transcript(&script.lines)), (HEARD, heard::recording(&script.heard))] {
+        std::fs::write(golden(name), HEADER.to_owned() + &text).expect("Kafka's answers are written");
+    }
 }
 
 fn played(address: &str) -> Script {
@@ -98,59 +121,58 @@ fn played(address: &str) -> Script {
     script
 }
 
-fn golden() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/differential/kafka-4.4.0.txt")
+fn golden(name: &str) -> PathBuf {
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/differential").join(name)
 }
 
 #[test]
 fn every_api_and_version_answers_as_kafka_does() {
     if let Ok(kafka) = std::env::var("THALWEG_DIFFERENTIAL_RECORD") {
-        std::fs::write(golden(), HEADER.to_owned() + &transcript(&run(&kafka))).expect("the transcript is written");
-        return;
+        return record(&kafka);
     }
     if let Ok(page) = std::env::var("THALWEG_DIFFERENTIAL_PAGE") {
         return live(&page);
     }
-    let recorded = || parse(&std::fs::read_to_string(golden()).expect("the recorded transcript"));
-    if let Ok(kafka) = std::env::var("THALWEG_DIFFERENTIAL_KAFKA") {
-        assert!(recorded() == parse(&transcript(&run(&kafka))), "Kafka does not answer as it was recorded");
+    let kafka = Answers::recorded();
+    if let Ok(address) = std::env::var("THALWEG_DIFFERENTIAL_KAFKA") {
+        assert!(kafka.lines == Answers::of(&address).lines, "Kafka does not answer as it was recorded");
         return;
     }
-    let ask = |address: &str| (parse(&transcript(&run(address))), report::served(address));
+    let ask = |address: &str| (Answers::of(address), report::served(address));
     let (ours, we_serve) = match std::env::var("THALWEG_DIFFERENTIAL_TARGET") {
         Ok(address) => ask(&address),
         Err(_) => ask(&node::OwnNode::start("differential").address()),
     };
     if std::env::var_os("THALWEG_DIFFERENTIAL_RENEW").is_some() {
-        pinned::renew(&compare(&recorded(), &ours).wanted);
+        pinned::renew(&compare(&kafka.lines, &ours.lines).wanted);
     }
-    judge(&recorded(), &ours);
-    book::check(&recorded(), &ours, &we_serve);
+    judge(&kafka, &ours);
+    book::check(&kafka, &ours, &we_serve);
 }
 
-/// Two live brokers, and a page about them.
+/// Two live brokers, and a page about them. This needs a quiet machine, since it also fails on an answer that is late.
 fn live(page: &str) {
     let address = |name: &str| std::env::var(name).expect("the address of a fresh broker");
     let (kafka, target) = (address("THALWEG_DIFFERENTIAL_KAFKA"), address("THALWEG_DIFFERENTIAL_TARGET"));
-    let ask = |address: &str| {
-        let script = played(address);
-        (parse(&transcript(&script.lines)), script.heard)
-    };
-    let ((theirs, theirs_heard), (ours, ours_heard)) = (ask(&kafka), ask(&target));
-    let text = heard::page(&theirs_heard, &ours_heard)
-        + &report::page(&theirs, &ours, &report::served(&kafka), &report::served(&target));
+    let (theirs, ours) = (Answers::of(&kafka), Answers::of(&target));
+    let text = report::page(&theirs.lines, &ours.lines, &report::served(&kafka), &report::served(&target))
+        + &heard::page(&theirs.heard, &ours.heard);
     std::fs::write(page, text).expect("the page is written");
     judge(&theirs, &ours);
+    let late = heard::only_waited_for_by(&ours.heard, &theirs.heard);
+    assert!(late.is_empty(), "Kafka answers these at once: {late:?}");
 }
 
 /// Nothing may differ that is not wanted, everything wanted must, and each as it is pinned.
-fn judge(kafka: &BTreeMap<(String, i16), String>, ours: &BTreeMap<(String, i16), String>) {
-    let Compared { found, used, wanted } = compare(kafka, ours);
+fn judge(kafka: &Answers, ours: &Answers) {
+    let Compared { found, used, wanted } = compare(&kafka.lines, &ours.lines);
     let stale: Vec<_> = (0..differences::WANTED.len()).filter(|at| !used.contains(at)).collect();
     let stale: Vec<_> = stale.iter().map(|at| differences::WANTED[*at].0).collect();
     assert!(found.is_empty(), "{} steps differ:\n{}", found.len(), found.join("\n"));
     assert!(stale.is_empty(), "these differences are no more, take them off the list: {stale:?}");
     pinned::check(&wanted);
+    let too_soon = heard::too_soon(&kafka.heard, &ours.heard);
+    assert!(too_soon.is_empty(), "Kafka holds these answers back: {too_soon:?}");
 }
 
 /// Whether our line is Kafka's, but for an error text where Kafka gives only a code: the text helps the reader of a
@@ -169,7 +191,7 @@ const UNRECORDED: [protocol::ApiKey; 1] = [protocol::ApiKey::AlterReplicaLogDirs
 
 #[test]
 fn every_version_of_every_api_has_steps() {
-    let kafka = parse(&std::fs::read_to_string(golden()).expect("the recorded transcript"));
+    let kafka = Answers::recorded().lines;
     for (key, versions) in server::served_apis().into_iter().filter(|(key, _)| !UNRECORDED.contains(key)) {
         let (named, frames) = (format!("{}.", key.name()), format!("{}.frame.", key.name()));
         let is_of = |label: &str| label.starts_with(&named) && !label.starts_with(&frames);

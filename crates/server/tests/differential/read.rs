@@ -118,6 +118,10 @@ pub(crate) fn fetches(script: &mut Script) {
             script.one(&format!("replica-{replica_id}"), v, &asked);
         }
     }
+    // The last version with names of topics, and the newest with ids.
+    for v in [12, *FETCH.end()] {
+        waits(script, v);
+    }
     fill(script, "s");
     for v in 7..=18 {
         sessions(script, v);
@@ -180,6 +184,30 @@ fn limits(script: &mut Script, v: i16) {
     script.one_with("min-bytes-negative", v, &asked, records);
     let asked = FetchRequest { max_wait_ms: -1, ..fetch(script, v, "f", from(11)) };
     script.one_with("max-wait-negative", v, &asked, records);
+}
+
+/// When the answer comes. A fetch that is to be answered at once may wait for longer than the script does.
+fn waits(script: &mut Script, v: i16) {
+    const HELD_MS: i32 = 400;
+    const FOR_GOOD_MS: i32 = i32::MAX;
+    let unknown = FetchPartition { partition: 9, ..from(0) };
+    let newer = FetchPartition { partition: 1, current_leader_epoch: 5, ..from(0) };
+    let cases: [(&str, i32, &[(&str, Vec<FetchPartition>)]); 8] = [
+        ("at-end", HELD_MS, &[("f", vec![from(11)])]),
+        ("beside-unknown-topic", HELD_MS, &[("f", vec![from(11)]), ("absent", vec![from(0)])]),
+        ("beside-unknown-partition", HELD_MS, &[("f", vec![from(11), unknown.clone()])]),
+        ("with-records", FOR_GOOD_MS, &[("f", vec![from(6)])]),
+        ("only-unknown-topic", FOR_GOOD_MS, &[("absent", vec![from(0)])]),
+        ("only-unknown-partition", FOR_GOOD_MS, &[("f", vec![unknown])]),
+        ("after-end", FOR_GOOD_MS, &[("f", vec![from(12)])]),
+        ("beside-newer-epoch", FOR_GOOD_MS, &[("f", vec![from(11), newer])]),
+    ];
+    for (label, max_wait_ms, topics) in cases {
+        let asked = FetchRequest { max_wait_ms, ..fetch_all(script, v, topics) };
+        script.one_with(&format!("wait-{label}"), v, &asked, records);
+    }
+    let asked = FetchRequest { min_bytes: 1_000_000, max_wait_ms: HELD_MS, ..fetch(script, v, "f", from(6)) };
+    script.one_with("wait-for-min-bytes", v, &asked, records);
 }
 
 fn epochs(script: &mut Script, v: i16) {

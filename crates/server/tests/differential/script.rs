@@ -55,7 +55,7 @@ impl Script {
     }
 
     /// A step in one version, with something that is looked up in its response.
-    #[expect(clippy::disallowed_methods, reason = "when an answer comes is told, not judged")]
+    #[expect(clippy::disallowed_methods, reason = "an answer may be too soon, which no load on the machine causes")]
     pub(crate) fn one_with<R>(
         &mut self,
         label: &str,
@@ -75,7 +75,7 @@ impl Script {
                 let after = asked.elapsed();
                 let response = body::<R>(version, &frame);
                 let debug = format!("{response:?}");
-                self.heard.insert((format!("{}.{label}", R::KEY.name()), version), Heard::of(&debug, after));
+                self.heard.insert((format!("{}.{label}", R::KEY.name()), version), Heard::of(&debug, version, after));
                 canonical(&debug, version) + &also(&response)
             }
         };
