@@ -1,8 +1,8 @@
 //! Group commit of one partition: its leader gathers the requests of busy producers into one round.
 //!
-//! A round is a sync of the leader's and, after a fetch, one of each follower's. If a round begins with the first of a
-//! producer's five requests, the other four wait for it and then for their own, and the two groups never join again.
-//! Each request then takes two rounds instead of one.
+//! A round is a fetch of each follower's and, under fsync, a sync of each replica's. If a round begins with the first
+//! of a producer's five requests, the other four wait for it and then for their own, and the two groups never join
+//! again. Each request then takes two rounds instead of one.
 //!
 //! So after a commit the leader holds new records back until as many requests wait as did before it. That pays only
 //! if they come within about two rounds. When they do not, the leader stops gathering for a number of rounds that

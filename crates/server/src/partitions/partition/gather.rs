@@ -31,7 +31,7 @@ impl Partition {
     /// Begins to gather the next round, if some of the requests that `waited` were just answered.
     pub(super) fn gather_next(self: &Arc<Self>, state: &mut State, waited: usize) {
         let is_answered = state.commits.len() < waited;
-        if !is_answered || !state.replica.is_fsync() || (state.gathering.is_none() && waited < 2) {
+        if !is_answered || (state.gathering.is_none() && waited < 2) {
             return;
         }
         let now = self.now();
