@@ -37,7 +37,7 @@ pub(crate) struct Beat {
 }
 
 /// A member of group `g` that joins it and reads topic `t`.
-pub(crate) fn comes(member: &str) -> Beat {
+pub(crate) fn first_beat(member: &str) -> Beat {
     Beat {
         group: "g",
         member: member.to_owned(),
@@ -55,7 +55,7 @@ pub(crate) fn comes(member: &str) -> Beat {
 
 /// A heartbeat that says nothing new.
 pub(crate) fn beats(member: &str, epoch: i32) -> Beat {
-    Beat { epoch, rebalance_ms: -1, topics: None, owned: None, ..comes(member) }
+    Beat { epoch, rebalance_ms: -1, topics: None, owned: None, ..first_beat(member) }
 }
 
 /// A JoinGroup in few words.

@@ -348,13 +348,13 @@ async fn serve(address: String, options: ChannelOptions, commands: mpsc::Receive
             Err(error) => Err(error),
         };
         match begun {
-            Err(error) => answered(Err(told(&address, error).await)),
+            Err(error) => answered(Err(peer_error(&address, error).await)),
             Ok(exchange) => {
                 let address = address.clone();
                 tokio::spawn(async move {
                     answered(match exchange.response().await {
                         Ok(body) => Ok(body),
-                        Err(error) => Err(told(&address, error).await),
+                        Err(error) => Err(peer_error(&address, error).await),
                     });
                 });
             }
@@ -377,7 +377,7 @@ async fn begin(channel: &Channel, request: &Outbound) -> Result<crate::channel::
 
 /// Turns the error of a connection into one of its node. After a connection has ended a new one is tried: only that
 /// tells whether the process has ended, too.
-async fn told(address: &str, error: ChannelError) -> PeerError {
+async fn peer_error(address: &str, error: ChannelError) -> PeerError {
     match error {
         ChannelError::Connect { is_refused: true, .. } => PeerError::Gone,
         ChannelError::Timeout { .. } => PeerError::Silent,

@@ -53,7 +53,7 @@ pub struct Refused {
 }
 
 impl Refused {
-    fn told(message: impl Into<String>) -> Self {
+    fn with_message(message: impl Into<String>) -> Self {
         Self { message: message.into(), why: None }
     }
 
@@ -149,7 +149,7 @@ impl ServerLogin {
             (first.user.clone(), ScramCredential::of_nobody(hash, &first.user, accounts.secret()), None)
         });
         if !first.authorization_id.is_empty() && first.authorization_id != first.user {
-            return Err(Refused::told(
+            return Err(Refused::with_message(
                 "Authentication failed: Client requested an authorization id that is different from username",
             ));
         }
@@ -165,7 +165,7 @@ impl ServerLogin {
             .ok_or_else(|| Refused::credentials(self.mechanism, Some("its message cannot be read".into())))?;
         match accounts.bearer(first.token) {
             Ok(token) if !first.authorization_id.is_empty() && first.authorization_id != token.principal => {
-                Err(Refused::told(
+                Err(Refused::with_message(
                     "Authentication failed: Client requested an authorization id that is different from the token's principal name",
                 ))
             }
@@ -188,13 +188,13 @@ impl Refused {
 }
 
 fn plain_login(message: &[u8], accounts: &dyn Accounts) -> Result<Step, Refused> {
-    let plain::Message { authorization_id, user, password } = plain::parse(message).map_err(Refused::told)?;
+    let plain::Message { authorization_id, user, password } = plain::parse(message).map_err(Refused::with_message)?;
     // S26: an unknown user and a wrong password are the same to the client.
     if !accounts.is_password(user, &Secret::new(password)) {
-        return Err(Refused::told("Authentication failed: Invalid username or password"));
+        return Err(Refused::with_message("Authentication failed: Invalid username or password"));
     }
     if !authorization_id.is_empty() && authorization_id != user {
-        return Err(Refused::told(
+        return Err(Refused::with_message(
             "Authentication failed: Client requested an authorization id that is different from username",
         ));
     }

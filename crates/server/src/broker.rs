@@ -229,7 +229,7 @@ impl Broker {
         if left.is_zero() {
             return false;
         }
-        timers.within(left, signal.told()).await.is_some()
+        timers.within(left, signal.notified()).await.is_some()
     }
 
     /// Asks the controller for a caller, and waits until its decision is committed and published. The log tells of each

@@ -4,10 +4,12 @@ mod cluster {
     mod compaction;
     mod controllers;
     mod disks;
+    mod elections;
     mod followers;
     mod lag;
     mod leaders;
     pub(crate) mod login;
+    mod moves;
     pub(crate) mod nodes;
     mod publishing;
     mod settings;

@@ -131,7 +131,7 @@ impl Transactions {
     }
 
     /// Hears which partitions were told of the end of `transaction`, and which could not be; those are told again.
-    pub fn told(
+    pub fn on_markers_written(
         &mut self,
         now: Now,
         id: &TransactionalId,

@@ -76,7 +76,7 @@ pub enum Timer {
 }
 
 /// Partitions that have to be told how a transaction has ended. The outcome for each of them has to be
-/// reported to [`Transactions::told`].
+/// reported to [`Transactions::on_markers_written`].
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Markers {
     /// The transactional id.

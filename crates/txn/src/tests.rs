@@ -139,14 +139,14 @@ impl World {
     /// All partitions confirm what they were told.
     pub(super) fn tell_all(&mut self) {
         for markers in std::mem::take(&mut self.markers) {
-            self.told(&markers, &markers.partitions, &Partitions::new());
+            self.on_markers_written(&markers, &markers.partitions, &Partitions::new());
         }
     }
 
-    fn told(&mut self, markers: &Markers, told: &Partitions, failed: &Partitions) {
+    fn on_markers_written(&mut self, markers: &Markers, told: &Partitions, failed: &Partitions) {
         let now = self.now;
         self.shard.decide(|machine, effects| {
-            machine.told(now, &markers.id, markers.transaction, (told, failed), effects);
+            machine.on_markers_written(now, &markers.id, markers.transaction, (told, failed), effects);
         });
         self.commit();
     }
@@ -343,7 +343,7 @@ fn a_coordinator_that_takes_over_goes_on_telling() {
     world.add(it, &[("t", 0), ("t", 1), ("u", 5)]).unwrap();
     world.end(it, Outcome::Commit, 2).unwrap();
     let markers = world.markers.remove(0);
-    world.told(&markers, &partitions(&[("t", 0)]), &partitions(&[("t", 1), ("u", 5)]));
+    world.on_markers_written(&markers, &partitions(&[("t", 0)]), &partitions(&[("t", 1), ("u", 5)]));
     assert!(world.markers.is_empty(), "not at once again");
     world.pass(20);
     assert_eq!(world.markers.remove(0).partitions, partitions(&[("t", 1), ("u", 5)]));
@@ -351,7 +351,7 @@ fn a_coordinator_that_takes_over_goes_on_telling() {
     assert_eq!(world.markers[0], markers, "nobody knows which were told");
     world.tell_all();
     assert_eq!(world.state(), State::CompleteCommit);
-    world.told(&markers, &markers.partitions, &Partitions::new());
+    world.on_markers_written(&markers, &markers.partitions, &Partitions::new());
     assert_eq!(world.state(), State::CompleteCommit, "a late answer changes nothing");
 }
 

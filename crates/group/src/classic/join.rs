@@ -68,7 +68,7 @@ pub(crate) fn join(
         Some(Group::Consumer(group, _)) => Some(group.tombstones(&id)),
         Some(Group::Streams(group, _)) if group.is_empty() => Some(group.tombstones(&id)),
         Some(Group::Streams(..) | Group::Share(..)) => {
-            effects.reply(cx.ticket, Ok(join_error(ErrorCode::InconsistentGroupProtocol, &request.member_id)));
+            effects.reply(cx.ticket, Ok(join_error(ErrorCode::InconsistentGroupProtocol, "")));
             return;
         }
         Some(Group::Classic(_)) | None => None,

@@ -140,12 +140,12 @@ fn carry_out(
         member_id: Some(Cow::Owned(id.to_owned())),
         member_epoch: member.epoch,
         heartbeat_interval_ms: step.heartbeat_interval_ms(),
-        assignment: is_told.then(|| told(member)),
+        assignment: is_told.then(|| assignment_of(member)),
         ..ConsumerGroupHeartbeatResponse::default()
     })
 }
 
-fn told(member: &Member) -> Assignment {
+fn assignment_of(member: &Member) -> Assignment {
     let topics = member.assigned.iter().map(|(topic, partitions)| ToldPartitions {
         topic_id: *topic,
         partitions: partitions.keys().copied().collect(),

@@ -3,7 +3,7 @@
 use super::tests_support::{add_topic, image};
 use super::{ConsumerGroup, LEAVE, LEAVE_STATIC, MemberState, State};
 use crate::settings::{Bounded, ConsumerSettings};
-use crate::testing::{Beat, World, beats, comes};
+use crate::testing::{Beat, World, beats, first_beat};
 use crate::{Group, Record, Settings};
 use base::{ErrorCode, Timestamp, Uuid};
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
@@ -122,8 +122,8 @@ fn kinds(world: &World, mark: usize) -> String {
 
 /// `a` and `b` share `t`: each has three partitions.
 fn two_members(world: &mut World) -> i32 {
-    ok(world, &comes("a"));
-    let joined = ok(world, &comes("b"));
+    ok(world, &first_beat("a"));
+    let joined = ok(world, &first_beat("b"));
     assert_eq!((joined.member_epoch, told(&joined)), (3, Some(vec![])), "b waits for what a has");
     let must = ok(world, &beats("a", 2));
     let kept = told(&must).expect("a is told to give up");
@@ -139,7 +139,7 @@ fn two_members(world: &mut World) -> i32 {
 #[test]
 fn the_first_member_gets_everything_in_one_answer() {
     let mut world = world(at_once());
-    let joined = ok(&mut world, &comes("a"));
+    let joined = ok(&mut world, &first_beat("a"));
     assert_eq!((joined.member_id.as_deref(), joined.member_epoch), (Some("a"), 2), "a group begins with epoch 1");
     assert_eq!(told(&joined), Some(vec![0, 1, 2, 3, 4, 5]));
     assert_eq!(joined.heartbeat_interval_ms, 5_000);
@@ -148,16 +148,16 @@ fn the_first_member_gets_everything_in_one_answer() {
     let again = ok(&mut world, &beats("a", 2));
     assert_eq!((again.member_epoch, told(&again)), (2, None), "nothing new is told");
     assert_eq!(world.log.len(), 5, "and nothing written");
-    let full = ok(&mut world, &Beat { epoch: 2, owned: has(&[0]), ..comes("a") });
+    let full = ok(&mut world, &Beat { epoch: 2, owned: has(&[0]), ..first_beat("a") });
     assert_eq!(told(&full), Some(vec![0, 1, 2, 3, 4, 5]), "who says everything is told everything");
 }
 
 #[test]
 fn partitions_move_when_their_owner_has_given_them_up() {
     let mut world = world(at_once());
-    ok(&mut world, &comes("a"));
+    ok(&mut world, &first_beat("a"));
     let mark = world.log.len();
-    let b = ok(&mut world, &comes("b"));
+    let b = ok(&mut world, &first_beat("b"));
     assert_eq!((b.member_epoch, told(&b)), (3, Some(vec![])));
     assert_eq!(kinds(&world, mark), "member epoch its-target its-target target current");
     assert_eq!((state(&world, "a"), state(&world, "b")), (MemberState::Stable, MemberState::UnreleasedPartitions));
@@ -217,8 +217,8 @@ fn a_silent_member_is_out_after_its_session() {
 #[test]
 fn who_does_not_give_up_within_its_rebalance_timeout_is_out_r42() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { rebalance_ms: 10_000, ..comes("a") });
-    ok(&mut world, &comes("b"));
+    ok(&mut world, &Beat { rebalance_ms: 10_000, ..first_beat("a") });
+    ok(&mut world, &first_beat("b"));
     ok(&mut world, &beats("a", 2));
     assert_eq!(state(&world, "a"), MemberState::UnrevokedPartitions);
     for _ in 0..9 {
@@ -233,8 +233,8 @@ fn who_does_not_give_up_within_its_rebalance_timeout_is_out_r42() {
 #[test]
 fn who_gives_up_in_time_stays() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { rebalance_ms: 10_000, ..comes("a") });
-    ok(&mut world, &comes("b"));
+    ok(&mut world, &Beat { rebalance_ms: 10_000, ..first_beat("a") });
+    ok(&mut world, &first_beat("b"));
     let kept = told(&ok(&mut world, &beats("a", 2))).expect("what to keep");
     world.pass(9_999);
     ok(&mut world, &Beat { owned: has(&kept), ..beats("a", 2) });
@@ -261,7 +261,7 @@ fn epochs_fence_members_r43() {
     assert_eq!(refused(&mut world, &beats("stranger", epoch)), ErrorCode::UnknownMemberId);
     assert_eq!(refused(&mut world, &Beat { group: "absent", ..beats("a", epoch) }), ErrorCode::GroupIdNotFound);
     // A fenced member begins anew with its id, and gets the partitions that it had.
-    let again = ok(&mut world, &comes("a"));
+    let again = ok(&mut world, &first_beat("a"));
     assert_eq!((again.member_epoch, told(&again)), (epoch, Some(kept)));
 }
 
@@ -291,8 +291,8 @@ fn commits_and_fetches_of_other_epochs_are_refused_and_change_nothing_r43() {
 #[test]
 fn a_partition_that_is_being_given_up_can_be_committed_until_it_is() {
     let mut world = world(at_once());
-    ok(&mut world, &comes("a"));
-    ok(&mut world, &comes("b"));
+    ok(&mut world, &first_beat("a"));
+    ok(&mut world, &first_beat("b"));
     let kept = told(&ok(&mut world, &beats("a", 2))).expect("what to keep");
     let given = (0..6).find(|partition| !kept.contains(partition)).expect("three of them");
     assert_eq!(world.commit_offset("a", 2, given, 5), ErrorCode::None);
@@ -303,16 +303,16 @@ fn a_partition_that_is_being_given_up_can_be_committed_until_it_is() {
 #[test]
 fn an_older_client_may_not_commit_without_epochs() {
     let mut world = world(at_once());
-    ok(&mut world, &comes("a"));
+    ok(&mut world, &first_beat("a"));
     assert_eq!(world.commit_offset_v(8, "a", 2, 0, 5), ErrorCode::UnsupportedVersion);
 }
 
 #[test]
 fn a_static_member_leaves_for_a_while_and_comes_back_to_what_it_had() {
     let mut world = world(at_once());
-    let fixed = Beat { instance: Some("i"), ..comes("a") };
+    let fixed = Beat { instance: Some("i"), ..first_beat("a") };
     ok(&mut world, &fixed);
-    let b = ok(&mut world, &comes("b")).member_epoch;
+    let b = ok(&mut world, &first_beat("b")).member_epoch;
     let kept = told(&ok(&mut world, &Beat { instance: Some("i"), ..beats("a", 2) })).expect("what to keep");
     ok(&mut world, &Beat { instance: Some("i"), owned: has(&kept), ..beats("a", 2) });
     ok(&mut world, &beats("b", b));
@@ -322,7 +322,7 @@ fn a_static_member_leaves_for_a_while_and_comes_back_to_what_it_had() {
     assert_eq!(told(&ok(&mut world, &beats("b", b))), None, "nobody gets its partitions");
     assert_eq!(world.commit_offset("a", b, kept[0], 5), ErrorCode::StaleMemberEpoch);
     let mark = world.log.len();
-    let back = ok(&mut world, &Beat { instance: Some("i"), ..comes("a2") });
+    let back = ok(&mut world, &Beat { instance: Some("i"), ..first_beat("a2") });
     assert_eq!((back.member_epoch, told(&back)), (b, Some(kept.clone())));
     assert_eq!(kinds(&world, mark), "-current -its-target -member member its-target current current");
     assert_eq!(code(world.beat(&Beat { instance: Some("i"), ..beats("a", b) })), ErrorCode::FencedInstanceId);
@@ -334,7 +334,7 @@ fn a_static_member_leaves_for_a_while_and_comes_back_to_what_it_had() {
 #[test]
 fn a_static_member_that_does_not_come_back_is_out_after_its_session() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { instance: Some("i"), ..comes("a") });
+    ok(&mut world, &Beat { instance: Some("i"), ..first_beat("a") });
     ok(&mut world, &Beat { instance: Some("i"), ..beats("a", LEAVE_STATIC) });
     world.pass(44_999);
     assert_eq!(group(&world).members().len(), 1);
@@ -345,21 +345,21 @@ fn a_static_member_that_does_not_come_back_is_out_after_its_session() {
 #[test]
 fn an_instance_id_belongs_to_one_member() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { instance: Some("i"), ..comes("a") });
-    let other = world.beat(&Beat { instance: Some("i"), ..comes("b") });
+    ok(&mut world, &Beat { instance: Some("i"), ..first_beat("a") });
+    let other = world.beat(&Beat { instance: Some("i"), ..first_beat("b") });
     assert_eq!(code(other), ErrorCode::UnreleasedInstanceId);
     let unknown = Beat { instance: Some("j"), ..beats("a", 2) };
     assert_eq!(code(world.beat(&unknown)), ErrorCode::UnknownMemberId);
     let for_good = Beat { instance: Some("i"), ..beats("a", LEAVE) };
     ok(&mut world, &for_good);
     assert!(group(&world).is_empty());
-    ok(&mut world, &Beat { instance: Some("i"), ..comes("b") });
+    ok(&mut world, &Beat { instance: Some("i"), ..first_beat("b") });
 }
 
 #[test]
 fn new_partitions_and_topics_are_found_by_the_hash_of_the_topics() {
     let mut world = world(at_once());
-    let both = Beat { topics: Some(vec!["t", "later"]), ..comes("a") };
+    let both = Beat { topics: Some(vec!["t", "later"]), ..first_beat("a") };
     assert_eq!(told(&ok(&mut world, &both)).map(|all| all.len()), Some(6));
     world.publish(|image| add_topic(image, Uuid(9), "elsewhere", &[vec![1]]), &[Uuid(9)]);
     assert_eq!(ok(&mut world, &beats("a", 2)).member_epoch, 2, "it does not read that one");
@@ -375,7 +375,7 @@ fn new_partitions_and_topics_are_found_by_the_hash_of_the_topics() {
 #[test]
 fn a_topic_that_is_deleted_is_taken_from_its_reader() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { topics: Some(vec!["t", "u"]), ..comes("a") });
+    ok(&mut world, &Beat { topics: Some(vec!["t", "u"]), ..first_beat("a") });
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
     let remove = protocol::messages::remove_topic_record::RemoveTopicRecord { topic_id: T, ..Default::default() };
     world.publish(|image| image.apply(&remove.into(), &mut metadata::Changes::default()), &[T]);
@@ -393,7 +393,7 @@ fn a_topic_that_is_deleted_is_taken_from_its_reader() {
 #[test]
 fn a_member_that_reads_something_else_gives_up_what_it_read() {
     let mut world = world(at_once());
-    ok(&mut world, &comes("a"));
+    ok(&mut world, &first_beat("a"));
     let mark = world.log.len();
     let other = ok(&mut world, &Beat { topics: Some(vec!["u"]), ..beats("a", 2) });
     assert_eq!((other.member_epoch, told(&other)), (2, Some(vec![])), "it has to give up first");
@@ -408,7 +408,7 @@ fn a_member_that_reads_something_else_gives_up_what_it_read() {
 #[test]
 fn an_expression_is_looked_up_and_its_topics_come_with_the_next_heartbeat() {
     let mut world = world(at_once());
-    let by_regex = Beat { topics: None, regex: Some("t|u.*"), ..comes("a") };
+    let by_regex = Beat { topics: None, regex: Some("t|u.*"), ..first_beat("a") };
     let joined = ok(&mut world, &by_regex);
     assert_eq!((joined.member_epoch, told(&joined)), (1, Some(vec![])));
     assert_eq!(kinds(&world, 0), "member current");
@@ -428,17 +428,17 @@ fn an_expression_is_looked_up_and_its_topics_come_with_the_next_heartbeat() {
         "{:?}",
         world.log.last()
     );
-    let wrong = world.beat(&Beat { topics: None, regex: Some("("), ..comes("b") });
+    let wrong = world.beat(&Beat { topics: None, regex: Some("("), ..first_beat("b") });
     assert_eq!(code(wrong), ErrorCode::InvalidRegularExpression);
 }
 
 #[test]
 fn members_vote_for_the_assignor() {
     let mut world = world(at_once());
-    let range = Beat { assignor: Some("range"), ..comes("a") };
+    let range = Beat { assignor: Some("range"), ..first_beat("a") };
     ok(&mut world, &range);
     assert_eq!(world.describe_consumer("g").assignor_name, "range");
-    let other = world.beat(&Beat { assignor: Some("mine"), ..comes("b") });
+    let other = world.beat(&Beat { assignor: Some("mine"), ..first_beat("b") });
     let refusal = other.expect_err("there is no such assignor");
     assert_eq!(refusal.code, ErrorCode::UnsupportedAssignor);
     assert_eq!(refusal.message, "ServerAssignor mine is not supported. Supported assignors: uniform, range.");
@@ -450,9 +450,9 @@ fn members_vote_for_the_assignor() {
 #[test]
 fn the_target_is_not_computed_more_often_than_the_interval_says() {
     let mut world = world(Settings::default());
-    ok(&mut world, &comes("a"));
+    ok(&mut world, &first_beat("a"));
     world.pass(500);
-    let b = ok(&mut world, &comes("b"));
+    let b = ok(&mut world, &first_beat("b"));
     assert_eq!((b.member_epoch, group(&world).epoch(), group(&world).target_epoch()), (2, 3, 2));
     assert_eq!(group(&world).state(), State::Assigning);
     ok(&mut world, &beats("a", 2));
@@ -463,7 +463,7 @@ fn the_target_is_not_computed_more_often_than_the_interval_says() {
     // A group that was empty has no interval to wait for.
     ok(&mut world, &beats("a", LEAVE));
     ok(&mut world, &beats("b", LEAVE));
-    assert_eq!(told(&ok(&mut world, &comes("c"))).map(|all| all.len()), Some(6));
+    assert_eq!(told(&ok(&mut world, &first_beat("c"))).map(|all| all.len()), Some(6));
 }
 
 /// A log with such a record could not be loaded again.
@@ -471,7 +471,7 @@ fn the_target_is_not_computed_more_often_than_the_interval_says() {
 fn a_subscription_that_is_too_large_for_a_record_is_refused() {
     let long: &'static str = "x".repeat(30_000).leak();
     let mut world = world(at_once());
-    let beat = Beat { topics: Some(vec![long; 600]), ..comes("m1") };
+    let beat = Beat { topics: Some(vec![long; 600]), ..first_beat("m1") };
     assert_eq!(world.beat(&beat).expect_err("18 MB").code, ErrorCode::InvalidRequest);
     assert_eq!(world.log.len(), 0);
 }
@@ -481,10 +481,10 @@ fn a_full_group_takes_no_more() {
     let mut settings = at_once();
     settings.consumer.size_max = 1;
     let mut world = world(settings);
-    ok(&mut world, &Beat { instance: Some("i"), ..comes("a") });
-    assert_eq!(code(world.beat(&comes("b"))), ErrorCode::GroupMaxSizeReached);
+    ok(&mut world, &Beat { instance: Some("i"), ..first_beat("a") });
+    assert_eq!(code(world.beat(&first_beat("b"))), ErrorCode::GroupMaxSizeReached);
     ok(&mut world, &Beat { instance: Some("i"), ..beats("a", LEAVE_STATIC) });
-    ok(&mut world, &Beat { instance: Some("i"), ..comes("a2") });
+    ok(&mut world, &Beat { instance: Some("i"), ..first_beat("a2") });
 }
 
 #[test]
@@ -492,15 +492,15 @@ fn requests_that_cannot_be_are_refused_before_anything_changes() {
     let mut world = world(at_once());
     let refused = |world: &mut World, beat: Beat| code(world.beat(&beat));
     for beat in [
-        comes(""),
+        first_beat(""),
         beats("", 1),
-        Beat { group: "", ..comes("a") },
-        Beat { instance: Some(""), ..comes("a") },
-        Beat { rack: Some(" "), ..comes("a") },
-        Beat { rebalance_ms: -1, ..comes("a") },
-        Beat { owned: None, ..comes("a") },
-        Beat { owned: has(&[1]), ..comes("a") },
-        Beat { topics: None, ..comes("a") },
+        Beat { group: "", ..first_beat("a") },
+        Beat { instance: Some(""), ..first_beat("a") },
+        Beat { rack: Some(" "), ..first_beat("a") },
+        Beat { rebalance_ms: -1, ..first_beat("a") },
+        Beat { owned: None, ..first_beat("a") },
+        Beat { owned: has(&[1]), ..first_beat("a") },
+        Beat { topics: None, ..first_beat("a") },
         beats("a", LEAVE_STATIC),
         beats("a", -3),
     ] {
@@ -508,15 +508,15 @@ fn requests_that_cannot_be_are_refused_before_anything_changes() {
     }
     assert_eq!(refused(&mut world, beats("a", LEAVE)), ErrorCode::GroupIdNotFound);
     assert!(world.log.is_empty() && world.shard.machine().group("g").is_none());
-    let given = ok(&mut world, &Beat { version: 0, ..comes("") });
+    let given = ok(&mut world, &Beat { version: 0, ..first_beat("") });
     assert_eq!(given.member_id.map(|id| id.len()), Some(22), "version 0 lets the coordinator make the id");
 }
 
 #[test]
 fn a_group_goes_on_after_its_coordinator_has_moved_r41() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { rebalance_ms: 10_000, ..comes("a") });
-    ok(&mut world, &comes("b"));
+    ok(&mut world, &Beat { rebalance_ms: 10_000, ..first_beat("a") });
+    ok(&mut world, &first_beat("b"));
     let kept = told(&ok(&mut world, &beats("a", 2))).expect("what to keep");
     let before = group(&world).clone();
     world.reload();
@@ -533,8 +533,8 @@ fn a_group_goes_on_after_its_coordinator_has_moved_r41() {
 #[test]
 fn the_rebalance_timeout_goes_on_after_a_load_r42() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { rebalance_ms: 10_000, ..comes("a") });
-    ok(&mut world, &comes("b"));
+    ok(&mut world, &Beat { rebalance_ms: 10_000, ..first_beat("a") });
+    ok(&mut world, &first_beat("b"));
     ok(&mut world, &beats("a", 2));
     world.reload();
     world.pass(10_000);
@@ -562,7 +562,7 @@ fn odd_orders_of_records_load_r41() {
 #[test]
 fn an_empty_group_is_deleted_with_its_offsets_and_one_with_members_is_not() {
     let mut world = world(at_once());
-    ok(&mut world, &comes("a"));
+    ok(&mut world, &first_beat("a"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
     assert_eq!(world.delete("g"), ErrorCode::NonEmptyGroup);
     ok(&mut world, &beats("a", LEAVE));
@@ -578,7 +578,7 @@ fn an_empty_group_is_deleted_with_its_offsets_and_one_with_members_is_not() {
 fn offsets_of_a_group_with_members_stay_and_an_empty_one_goes_with_them_kip_211_r40() {
     let week_ms = 7 * 24 * 3_600 * 1_000;
     let mut world = world(Settings { offsets_retention_check_ms: week_ms / 2, ..at_once() });
-    ok(&mut world, &comes("a"));
+    ok(&mut world, &first_beat("a"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
     // Heartbeats keep it alive over two weeks.
     for _ in 0..4 {
@@ -602,7 +602,7 @@ fn a_group_that_only_held_offsets_becomes_a_consumer_group() {
     let mut world = world(at_once());
     assert_eq!(world.commit_offset("", -1, 0, 5), ErrorCode::None);
     let mark = world.log.len();
-    let joined = ok(&mut world, &comes("a"));
+    let joined = ok(&mut world, &first_beat("a"));
     assert!(kinds(&world, mark).starts_with("-classic member epoch"), "{}", kinds(&world, mark));
     assert_eq!(joined.member_epoch, 2);
     assert_eq!(world.shard.machine().offsets().get("g", "t", 0).map(|known| known.offset), Some(5));
@@ -614,7 +614,7 @@ fn a_group_that_only_held_offsets_becomes_a_consumer_group() {
 #[test]
 fn a_groups_own_configs_hold_within_the_brokers_bounds() {
     let mut world = world(Settings::default());
-    ok(&mut world, &comes("a"));
+    ok(&mut world, &first_beat("a"));
     for (name, value) in [
         ("consumer.session.timeout.ms", "50000"),
         ("consumer.heartbeat.interval.ms", "99999"),
@@ -623,7 +623,7 @@ fn a_groups_own_configs_hold_within_the_brokers_bounds() {
         world.set_config(32, "g", name, value);
     }
     assert_eq!(ok(&mut world, &beats("a", 2)).heartbeat_interval_ms, 15_000, "the most that the broker allows");
-    assert_eq!(ok(&mut world, &comes("b")).member_epoch, 3, "no interval keeps it waiting");
+    assert_eq!(ok(&mut world, &first_beat("b")).member_epoch, 3, "no interval keeps it waiting");
     world.pass(49_999);
     assert_eq!(group(&world).members().len(), 2);
     world.pass(1);
@@ -635,8 +635,8 @@ fn a_groups_own_configs_hold_within_the_brokers_bounds() {
 fn a_target_from_the_future_is_replaced_at_once() {
     let mut world = world(Settings::default());
     world.now.wall = Timestamp(10_000_000);
-    ok(&mut world, &comes("a"));
-    assert_eq!(ok(&mut world, &comes("b")).member_epoch, 2, "the target is too young");
+    ok(&mut world, &first_beat("a"));
+    assert_eq!(ok(&mut world, &first_beat("b")).member_epoch, 2, "the target is too young");
     world.now.wall = Timestamp(8_000_000);
     assert_eq!(ok(&mut world, &beats("b", 2)).member_epoch, 3);
 }
@@ -644,28 +644,28 @@ fn a_target_from_the_future_is_replaced_at_once() {
 #[test]
 fn the_assignment_interval_of_all_groups_is_dynamic() {
     let mut world = world(Settings::default());
-    ok(&mut world, &comes("a"));
+    ok(&mut world, &first_beat("a"));
     world.set_config(4, "", "group.consumer.assignment.interval.ms", "0");
-    assert_eq!(ok(&mut world, &comes("b")).member_epoch, 3);
+    assert_eq!(ok(&mut world, &first_beat("b")).member_epoch, 3);
     world.set_config(32, "g", "consumer.assignment.interval.ms", "15000");
-    assert_eq!(ok(&mut world, &comes("c")).member_epoch, 3, "the group's own goes before");
+    assert_eq!(ok(&mut world, &first_beat("c")).member_epoch, 3, "the group's own goes before");
 }
 
 #[test]
 fn the_assignment_interval_of_one_broker_goes_before_that_of_all() {
     let mut world = world(Settings::default());
-    ok(&mut world, &comes("a"));
+    ok(&mut world, &first_beat("a"));
     world.set_config(4, "", "group.consumer.assignment.interval.ms", "15000");
     world.set_config(4, "1", "group.consumer.assignment.interval.ms", "0");
-    assert_eq!(ok(&mut world, &comes("b")).member_epoch, 3);
+    assert_eq!(ok(&mut world, &first_beat("b")).member_epoch, 3);
     world.set_config(4, "2", "group.consumer.assignment.interval.ms", "15000");
-    assert_eq!(ok(&mut world, &comes("c")).member_epoch, 4, "another broker's is none of its own");
+    assert_eq!(ok(&mut world, &first_beat("c")).member_epoch, 4, "another broker's is none of its own");
 }
 
 #[test]
 fn what_kafka_kept_of_the_topics_is_removed_with_the_next_look() {
     let mut world = world(at_once());
-    ok(&mut world, &comes("a"));
+    ok(&mut world, &first_beat("a"));
     let key = protocol::messages::consumer_group_partition_metadata_key::ConsumerGroupPartitionMetadataKey {
         group_id: "g".into(),
     };
@@ -679,8 +679,8 @@ fn what_kafka_kept_of_the_topics_is_removed_with_the_next_look() {
 #[test]
 fn a_described_group_shows_what_members_have_and_shall_have() {
     let mut world = world(at_once());
-    ok(&mut world, &Beat { rack: Some("r1"), instance: Some("i"), ..comes("a") });
-    ok(&mut world, &comes("b"));
+    ok(&mut world, &Beat { rack: Some("r1"), instance: Some("i"), ..first_beat("a") });
+    ok(&mut world, &first_beat("b"));
     ok(&mut world, &Beat { instance: Some("i"), ..beats("a", 2) });
     let described = world.describe_consumer("g");
     assert_eq!((&*described.group_state, described.group_epoch, described.assignment_epoch), ("Reconciling", 3, 3));

@@ -4,7 +4,7 @@ use super::{Activity, Census};
 use crate::Settings;
 use crate::consumer::LEAVE;
 use crate::consumer::tests_support::image;
-use crate::testing::{World, beats, comes, joining};
+use crate::testing::{World, beats, first_beat, joining};
 use base::ErrorCode;
 
 fn quick() -> Settings {
@@ -54,7 +54,7 @@ fn a_classic_group_is_counted_in_its_state_and_a_rebalance_when_the_leader_has_a
 fn a_consumer_group_is_counted_in_its_state_and_a_rebalance_with_its_epoch() {
     let mut world = world();
     for member in ["a", "b"] {
-        world.beat(&comes(member)).expect("it joins");
+        world.beat(&first_beat(member)).expect("it joins");
     }
     assert_eq!(activity(&mut world), Activity { consumer_rebalances: 2, ..Activity::default() });
     assert_eq!(census(&world), (vec![], vec!["Assigning"], 0), "the interval is not over");

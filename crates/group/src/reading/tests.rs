@@ -1,7 +1,7 @@
 use super::ReadTopic;
 use crate::consumer::tests_support::image;
 use crate::streams::tests_support::{at_once, has};
-use crate::testing::{World, beats, comes};
+use crate::testing::{World, beats, first_beat};
 use crate::{Settings, streams};
 use base::{ErrorCode, Uuid};
 use std::collections::BTreeMap;
@@ -22,7 +22,7 @@ fn owners(world: &World) -> Vec<(String, i32)> {
 fn a_group_reads_every_partition_of_its_topics() {
     let mut world = World::with_image(Settings::default(), image(&[("t", 3), ("u", 1)]));
     assert!(world.shard.machine().reading("g").is_none());
-    let joined = world.beat(&comes("m")).expect("it joins");
+    let joined = world.beat(&first_beat("m")).expect("it joins");
     assert_eq!(topics(&world), [("t".to_owned(), 3, BTreeMap::new())]);
     world
         .beat(&crate::testing::Beat { owned: Some(vec![(Uuid(1), vec![0, 1, 2])]), ..beats("m", joined.member_epoch) })
@@ -35,7 +35,7 @@ fn a_group_reads_every_partition_of_its_topics() {
 #[test]
 fn a_streams_application_reads_its_repartition_topics_too() {
     let mut world = World::with_image(at_once(), image(&[("text", 2), ("by-word", 2), ("counts", 2)]));
-    let joined = world.streams(&streams::tests_support::comes("m", "p")).expect("it joins");
+    let joined = world.streams(&streams::tests_support::first_beat("m", "p")).expect("it joins");
     world.streams(&has("m", joined.0.member_epoch, "0:0,1;1:0,1")).expect("it goes on");
     let names: Vec<String> = topics(&world).into_iter().map(|(name, ..)| name).collect();
     assert_eq!(names, ["by-word", "text"]);

@@ -148,7 +148,7 @@ fn carry_out(
         member_id: Some(Cow::Owned(id.to_owned())),
         member_epoch: member.epoch,
         heartbeat_interval_ms: step.config.heartbeat_interval_ms,
-        assignment: is_told.then(|| told(member)),
+        assignment: is_told.then(|| assignment_of(member)),
         ..ShareGroupHeartbeatResponse::default()
     };
     Heartbeat { response, initialize: states::initialize(group, &mut live.asked, step) }
@@ -212,7 +212,7 @@ fn reconcile(group: &mut ShareGroup, step: &mut Step<'_>, id: &str, is_next_epoc
     has_other_partitions
 }
 
-fn told(member: &Member) -> Assignment {
+fn assignment_of(member: &Member) -> Assignment {
     let topics = member.assigned.iter().map(|(topic, partitions)| TopicPartitions {
         topic_id: *topic,
         partitions: partitions.iter().copied().collect(),

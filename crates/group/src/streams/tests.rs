@@ -1,7 +1,7 @@
 //! Transcripts of the streams protocol: the steps are those of Kafka Streams 4.4.0 against Apache Kafka 4.4.0 as they
 //! were recorded (2026-12-18), and the answers are Kafka's where a comment does not say otherwise.
 
-use super::tests_support::{at_once, beats, comes, has, topic};
+use super::tests_support::{at_once, beats, first_beat, has, topic};
 use super::{MemberState, State, StreamsGroup, records};
 use crate::consumer::TopicHashes;
 use crate::consumer::tests_support::{add_topic, image};
@@ -48,7 +48,7 @@ fn kinds(world: &World, mark: usize) -> String {
 #[test]
 fn the_first_member_waits_then_lacks_topics_then_has_all_tasks() {
     let mut world = World::with_image(Settings::default(), image(&[("text", 2)]));
-    let (answer, missing) = world.streams(&comes("a", "p")).unwrap();
+    let (answer, missing) = world.streams(&first_beat("a", "p")).unwrap();
     let statuses =
         |answer: &protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse<'_>| {
             let all = answer.status.iter().flatten();
@@ -88,7 +88,7 @@ fn the_first_member_waits_then_lacks_topics_then_has_all_tasks() {
 #[test]
 fn a_missing_source_topic_is_named() {
     let mut world = World::with_image(at_once(), image(&[]));
-    let (answer, missing) = world.streams(&comes("a", "p")).unwrap();
+    let (answer, missing) = world.streams(&first_beat("a", "p")).unwrap();
     let status = &answer.status.as_ref().unwrap()[0];
     assert_eq!((status.status_code, &*status.status_detail), (1, "Source topics text are missing."));
     assert_eq!((answer.member_epoch, missing.len()), (2, 0));
@@ -99,8 +99,8 @@ fn a_missing_source_topic_is_named() {
 #[test]
 fn a_task_moves_when_its_owner_no_longer_reports_it() {
     let mut world = World::with_image(at_once(), ready());
-    assert_eq!(world.told(&comes("a", "p")), "2 [0:0,1;1:0,1] ");
-    assert_eq!(world.told(&comes("b", "q")), "3 [] ");
+    assert_eq!(world.told(&first_beat("a", "p")), "2 [0:0,1;1:0,1] ");
+    assert_eq!(world.told(&first_beat("b", "q")), "3 [] ");
     assert_eq!(world.told(&beats("a", 2)), "2 [0:0;1:0] ");
     assert_eq!(group(&world).members()["a"].state, MemberState::UnrevokedTasks);
     assert_eq!(world.told(&beats("b", 3)), "3 [-] ", "the tasks are still those of a");
@@ -113,9 +113,9 @@ fn a_task_moves_when_its_owner_no_longer_reports_it() {
 #[test]
 fn a_silent_members_tasks_go_to_the_others() {
     let mut world = World::with_image(at_once(), ready());
-    world.told(&comes("a", "p"));
+    world.told(&first_beat("a", "p"));
     world.pass(20_000);
-    world.told(&comes("b", "q"));
+    world.told(&first_beat("b", "q"));
     world.told(&has("a", 2, "0:0;1:0"));
     world.pass(30_000);
     world.told(&beats("a", 3));
@@ -130,8 +130,8 @@ fn a_silent_members_tasks_go_to_the_others() {
 #[test]
 fn another_topology_is_refused_while_members_run_the_old_one() {
     let mut world = World::with_image(at_once(), ready());
-    world.told(&comes("a", "p"));
-    let mut changed = comes("b", "q");
+    world.told(&first_beat("a", "p"));
+    let mut changed = first_beat("b", "q");
     let topology = changed.topology.as_mut().unwrap();
     topology.subtopologies[1].state_changelog_topics.push(topic("sums", 0));
     let refusal = world.streams(&changed).unwrap_err();
@@ -148,7 +148,7 @@ fn another_topology_is_refused_while_members_run_the_old_one() {
 #[test]
 fn members_leave_and_an_empty_group_can_be_deleted() {
     let mut world = World::with_image(at_once(), ready());
-    world.told(&comes("a", "p"));
+    world.told(&first_beat("a", "p"));
     assert_eq!(world.delete("g"), ErrorCode::NonEmptyGroup);
     let mark = world.log.len();
     assert_eq!(world.told(&beats("a", -1)), "-1 [-] ");
@@ -162,8 +162,8 @@ fn members_leave_and_an_empty_group_can_be_deleted() {
 #[test]
 fn r43_an_epoch_that_is_not_the_members_is_fenced() {
     let mut world = World::with_image(at_once(), ready());
-    world.told(&comes("a", "p"));
-    world.told(&comes("b", "q"));
+    world.told(&first_beat("a", "p"));
+    world.told(&first_beat("b", "q"));
     assert_eq!(world.told(&beats("a", 9)), "FencedMemberEpoch");
     world.told(&beats("a", 2));
     world.told(&has("a", 2, "0:0;1:0"));
@@ -176,8 +176,8 @@ fn r43_an_epoch_that_is_not_the_members_is_fenced() {
 #[test]
 fn a_member_that_does_not_let_go_in_time_is_out() {
     let mut world = World::with_image(at_once(), ready());
-    world.told(&comes("a", "p"));
-    world.told(&comes("b", "q"));
+    world.told(&first_beat("a", "p"));
+    world.told(&first_beat("b", "q"));
     world.told(&beats("a", 2));
     world.pass(40_000);
     world.told(&beats("a", 2));
@@ -191,7 +191,7 @@ fn a_member_that_does_not_let_go_in_time_is_out() {
 fn a_static_member_takes_its_tasks_up_again() {
     let mut world = World::with_image(at_once(), ready());
     let fixed =
-        |member: &str| m::StreamsGroupHeartbeatRequest { instance_id: Some("one".into()), ..comes(member, "p") };
+        |member: &str| m::StreamsGroupHeartbeatRequest { instance_id: Some("one".into()), ..first_beat(member, "p") };
     world.told(&fixed("a"));
     assert_eq!(world.told(&fixed("b")), "UnreleasedInstanceId");
     let away = m::StreamsGroupHeartbeatRequest { instance_id: Some("one".into()), ..beats("a", -2) };
@@ -204,13 +204,13 @@ fn a_static_member_takes_its_tasks_up_again() {
 #[test]
 fn all_members_hear_of_a_fatal_error_until_the_group_is_empty() {
     let mut world = World::with_image(at_once(), ready());
-    world.told(&comes("a", "p"));
-    world.told(&comes("b", "q"));
+    world.told(&first_beat("a", "p"));
+    world.told(&first_beat("b", "q"));
     let fatal = m::StreamsGroupHeartbeatRequest { shutdown_application: true, ..beats("b", -1) };
     world.told(&fatal);
     assert_eq!(world.told(&beats("a", 2)), "4 [-] 4");
     world.told(&beats("a", -1));
-    assert_eq!(world.told(&comes("a", "p")), "6 [0:0,1;1:0,1] ");
+    assert_eq!(world.told(&first_beat("a", "p")), "6 [0:0,1;1:0,1] ");
 }
 
 #[test]
@@ -218,7 +218,7 @@ fn members_with_an_endpoint_are_told_where_each_partition_is() {
     let mut world = World::with_image(at_once(), ready());
     let endpoint = Some(m::Endpoint { host: "h".into(), port: 7, ..m::Endpoint::default() });
     let (answer, _) =
-        world.streams(&m::StreamsGroupHeartbeatRequest { user_endpoint: endpoint, ..comes("a", "p") }).unwrap();
+        world.streams(&m::StreamsGroupHeartbeatRequest { user_endpoint: endpoint, ..first_beat("a", "p") }).unwrap();
     let told = answer.partitions_by_user_endpoint.expect("it knew nothing");
     let topics: Vec<_> = told[0].active_partitions.iter().map(|of| (&*of.topic, &*of.partitions)).collect();
     assert_eq!(topics, [("by-word", &[0, 1][..]), ("text", &[0, 1])]);
@@ -232,8 +232,8 @@ fn members_with_an_endpoint_are_told_where_each_partition_is() {
 #[test]
 fn the_groups_own_settings_hold() {
     let mut world = World::with_image(at_once(), ready());
-    world.told(&comes("a", "p"));
-    world.told(&comes("b", "q"));
+    world.told(&first_beat("a", "p"));
+    world.told(&first_beat("b", "q"));
     world.told(&has("a", 2, "0:0;1:0"));
     assert_eq!(world.told(&beats("b", 3)), "3 [0:1;1:1] ");
     world.set_config(32, "g", "streams.num.standby.replicas", "9");
@@ -249,8 +249,8 @@ fn the_groups_own_settings_hold() {
 fn a_member_is_asked_to_describe_its_topology_until_one_has() {
     use protocol::messages::streams_group_topology_description_update_request as d;
     let mut world = World::with_image(at_once(), ready());
-    assert!(world.streams(&comes("a", "p")).unwrap().0.topology_description_required);
-    assert!(!world.streams(&comes("b", "q")).unwrap().0.topology_description_required, "one is enough");
+    assert!(world.streams(&first_beat("a", "p")).unwrap().0.topology_description_required);
+    assert!(!world.streams(&first_beat("b", "q")).unwrap().0.topology_description_required, "one is enough");
     let described = |world: &mut World| {
         let wanted = super::Wanted { topology_description: true, journal: false };
         let ticket = world.ask(1, |groups, cx, effects| groups.describe_streams(cx, &["g"], wanted, effects));
@@ -279,7 +279,7 @@ fn a_member_is_asked_to_describe_its_topology_until_one_has() {
     assert_eq!(described.topology_description_status, 3);
     assert_eq!(described.topology_description.unwrap().subtopologies[0].nodes[0].name, "KSTREAM-SOURCE-0000000000");
     world.pass(60_000);
-    assert!(!world.streams(&comes("c", "p")).unwrap().0.topology_description_required, "it is known");
+    assert!(!world.streams(&first_beat("c", "p")).unwrap().0.topology_description_required, "it is known");
 }
 
 #[test]
@@ -304,12 +304,12 @@ fn requests_that_cannot_be_are_refused() {
         }),
     ];
     for (why, change) in changes {
-        let mut asked = comes("a", "p");
+        let mut asked = first_beat("a", "p");
         change(&mut asked);
         assert_eq!(world.streams(&asked).unwrap_err().message, why);
     }
     assert!(world.log.is_empty() && world.shard.machine().group("g").is_none(), "nothing has happened");
-    world.told(&comes("a", "p"));
+    world.told(&first_beat("a", "p"));
     let foreign = world.streams(&has("a", 2, "7:0")).unwrap_err();
     assert_eq!(foreign.message, "Subtopology 7 does not exist in the topology.");
 }
@@ -317,10 +317,11 @@ fn requests_that_cannot_be_are_refused() {
 #[test]
 fn groups_of_other_kinds_keep_to_themselves() {
     let mut world = World::with_image(at_once(), ready());
-    world.told(&comes("a", "p"));
-    let ticket = world.join(&joining(""));
-    assert_eq!(code(world.joined(ticket).error_code), ErrorCode::InconsistentGroupProtocol);
-    assert_eq!(world.beat(&crate::testing::comes("c")).unwrap_err().code, ErrorCode::GroupIdNotFound);
+    world.told(&first_beat("a", "p"));
+    let ticket = world.join(&joining("of-another-group"));
+    let refused = world.joined(ticket);
+    assert_eq!((code(refused.error_code), &*refused.member_id), (ErrorCode::InconsistentGroupProtocol, ""));
+    assert_eq!(world.beat(&crate::testing::first_beat("c")).unwrap_err().code, ErrorCode::GroupIdNotFound);
     let ticket = world.join(&crate::testing::Joining { group: "classic", ..joining("") });
     world.joined(ticket);
     let asked = m::StreamsGroupHeartbeatRequest { group_id: "classic".into(), ..beats("a", 2) };
@@ -331,7 +332,7 @@ fn groups_of_other_kinds_keep_to_themselves() {
 #[test]
 fn an_empty_streams_group_gives_way_to_a_classic_one_and_its_offsets_stay() {
     let mut world = World::with_image(at_once(), image(&[("t", 2), ("text", 2), ("by-word", 2), ("counts", 2)]));
-    world.told(&comes("a", "p"));
+    world.told(&first_beat("a", "p"));
     assert_eq!(world.commit_offset("a", 2, 0, 5), ErrorCode::None);
     world.streams(&beats("a", super::LEAVE)).expect("it leaves");
     let stranger = world.join(&joining("stranger"));
@@ -346,7 +347,7 @@ fn an_empty_streams_group_gives_way_to_a_classic_one_and_its_offsets_stay() {
 fn r43_offsets_of_a_member_count_while_the_tasks_are_its() {
     let mut world = World::with_image(at_once(), image(&[("t", 2)]));
     let reads_t = |member: &str, process: &str| {
-        let mut request = comes(member, process);
+        let mut request = first_beat(member, process);
         let reads =
             m::Subtopology { subtopology_id: "0".into(), source_topics: vec!["t".into()], ..m::Subtopology::default() };
         request.topology = Some(m::Topology { subtopologies: vec![reads], ..m::Topology::default() });
@@ -369,8 +370,8 @@ fn r43_offsets_of_a_member_count_while_the_tasks_are_its() {
 #[test]
 fn r41_a_group_is_all_that_its_log_says() {
     let mut world = World::with_image(at_once(), ready());
-    world.told(&comes("a", "p"));
-    world.told(&comes("b", "q"));
+    world.told(&first_beat("a", "p"));
+    world.told(&first_beat("b", "q"));
     world.told(&has("a", 2, "0:0;1:0"));
     let before = group(&world).clone();
     world.reload();

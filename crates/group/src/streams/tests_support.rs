@@ -30,7 +30,7 @@ pub(crate) fn word_count() -> m::Topology<'static> {
 }
 
 /// The first heartbeat of a member of group `g`, a thread of `process`.
-pub(crate) fn comes(member: &str, process: &str) -> m::StreamsGroupHeartbeatRequest<'static> {
+pub(crate) fn first_beat(member: &str, process: &str) -> m::StreamsGroupHeartbeatRequest<'static> {
     m::StreamsGroupHeartbeatRequest {
         group_id: "g".into(),
         member_id: Cow::Owned(member.to_owned()),

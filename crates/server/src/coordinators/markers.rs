@@ -6,7 +6,7 @@
 
 use super::Errand;
 use crate::broker::Broker;
-use crate::partitions::partition::{Partition, Signal, Together};
+use crate::partitions::partition::{CommitGroup, Partition, Signal};
 use base::{Awaited, ErrorCode, NodeId, Refusal};
 use group::Groups;
 use net::{Address, Outbound};
@@ -68,12 +68,12 @@ impl Writing {
     }
 
     /// Whether all markers are committed, or never will be. If not, `signal` is told when it is worth another look.
-    pub(crate) fn settle(&mut self, signal: &Arc<Signal>, together: &mut Together) -> bool {
+    pub(crate) fn settle(&mut self, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
         signal.expect(self.open.len());
         let codes = &mut self.codes;
         self.open.retain_mut(|(at, waits)| {
             let outcome = match waits {
-                Waits::Partition(partition, awaited) => match partition.wait_committed(*awaited, signal, together) {
+                Waits::Partition(partition, awaited) => match partition.wait_committed(*awaited, signal, group) {
                     Ok(false) => return true,
                     Ok(true) => Ok(()),
                     Err(refusal) => Err(refusal.code),
@@ -143,7 +143,7 @@ impl About {
             list.entry(topic).or_default().insert(partition);
         }
         broker.transactions.step(self.index, |transactions, now, effects| {
-            transactions.told(now, &self.id, self.transaction, (&told, &failed), effects);
+            transactions.on_markers_written(now, &self.id, self.transaction, (&told, &failed), effects);
         });
     }
 }
@@ -172,12 +172,12 @@ pub(crate) fn go_on(broker: &Arc<Broker>) {
     for errand in broker.transactions.take_errands() {
         open.extend(tell(broker, errand, &mut elsewhere));
     }
-    let mut together = Together::default();
+    let mut group = CommitGroup::default();
     let is_done = |telling: &mut Telling| {
-        telling.is_due.swap(false, Ordering::AcqRel) && telling.writing.settle(&telling.signal, &mut together)
+        telling.is_due.swap(false, Ordering::AcqRel) && telling.writing.settle(&telling.signal, &mut group)
     };
     let done: Vec<Telling> = open.extract_if(.., is_done).collect();
-    drop((open, together));
+    drop((open, group));
     for Telling { about, partitions, writing, .. } in done {
         let codes = writing.codes().into_iter();
         about.report(broker, partitions.into_iter().zip(codes).map(|((topic, index), code)| (topic, index, code)));

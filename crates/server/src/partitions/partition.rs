@@ -32,7 +32,7 @@ pub(crate) use moved::{NotMoved, REST_BYTES_MAX, append_piece};
 pub use read::PartitionView;
 pub(crate) use read::{FoundOffset, ReadOutcome, ReadRequest};
 pub(crate) use replication::Isolation;
-pub(crate) use waiters::{Signal, Together};
+pub(crate) use waiters::{CommitGroup, Signal};
 
 #[cfg(debug_assertions)]
 thread_local! {

@@ -6,7 +6,7 @@
 
 use crate::broker::Broker;
 use crate::node::sync_round;
-use crate::partitions::partition::{Partition, Signal, Together};
+use crate::partitions::partition::{CommitGroup, Partition, Signal};
 use base::NodeId;
 use disks::Committer;
 use std::cell::Cell;
@@ -60,11 +60,11 @@ pub(super) fn is_too_far_ahead<'a>(ahead_bytes: usize, mut committers: impl Iter
 pub(super) async fn wait(broker: &Broker, partitions: &[Arc<Partition>], syncs: Syncs) {
     let signal = Arc::new(Signal::default());
     loop {
-        let mut together = Together::default();
+        let mut group = CommitGroup::default();
         signal.expect(partitions.len());
         let mut waits = 0;
         for partition in partitions {
-            match partition.wait_durable(&signal, &mut together) {
+            match partition.wait_durable(&signal, &mut group) {
                 true => waits += 1,
                 false => signal.tell(),
             }
@@ -75,11 +75,11 @@ pub(super) async fn wait(broker: &Broker, partitions: &[Arc<Partition>], syncs: 
         match &broker.log_dirs[..] {
             [handle] if syncs == Syncs::MayBlock => {
                 let sync = |tickets: &[SyncTicket]| sync_round(handle, &broker.metrics, broker.clock.as_ref(), tickets);
-                handle.committer.commit_here(together.take(), &sync, &|error| handle.set_offline(error));
+                handle.committer.commit_here(group.take(), &sync, &|error| handle.set_offline(error));
             }
-            _ => drop(together),
+            _ => drop(group),
         }
-        let told = tokio::time::timeout(COMMIT_PATIENCE, signal.told()).await;
+        let told = tokio::time::timeout(COMMIT_PATIENCE, signal.notified()).await;
         partitions.iter().for_each(|partition| partition.forget(&signal));
         if told.is_err() {
             tracing::warn!("a commit of copied records takes more than 5 s");

@@ -2,11 +2,11 @@
 //! (`log.durability=fsync`). A request that asks for the end of a log, or names a record near it, waits for that one
 //! sync: in Kafka the record would be there.
 //!
-//! ListOffsets (the end, and by time), DeleteRecords and a Fetch of such a record wait. OffsetForLeaderEpoch and
-//! DescribeProducers do not: they tell of the log as it is written.
+//! ListOffsets (the end, and by time), DeleteRecords, DescribeShareGroupOffsets and a Fetch of such a record wait.
+//! OffsetForLeaderEpoch and DescribeProducers do not: they tell of the log as it is written.
 
 use crate::broker::Broker;
-use crate::partitions::partition::{Partition, Signal, Together};
+use crate::partitions::partition::{CommitGroup, Partition, Signal};
 use crate::request::timers::Timers;
 use base::{Awaited, ErrorCode, Refusal, TopicPartition};
 use std::collections::BTreeMap;
@@ -40,15 +40,15 @@ impl Commits {
         let signal = Arc::new(Signal::default());
         loop {
             signal.expect(self.open.len());
-            let mut together = Together::default();
+            let mut group = CommitGroup::default();
             self.open.retain(|_, (partition, end)| {
-                let waits = partition.wait_committed(*end, &signal, &mut together) == Ok(false);
+                let waits = partition.wait_committed(*end, &signal, &mut group) == Ok(false);
                 if !waits {
                     signal.tell();
                 }
                 waits
             });
-            drop(together);
+            drop(group);
             if self.open.is_empty() {
                 return;
             }

@@ -141,3 +141,34 @@ async fn a_topic_that_is_made_automatically_has_the_defaults_that_its_broker_set
         assert_eq!((partitions.len(), partitions[0].replicas.len()), expected, "{name}");
     }
 }
+
+/// The others would wait for an hour if they did not see its process end.
+#[tokio::test]
+async fn a_killed_active_controller_is_replaced_without_a_timeout() {
+    let mut cluster = Cluster::start_with("no-timeout", 3, 3, &[("controller.quorum.fetch.timeout.ms", "3600000")]);
+    cluster.wait_ready().await;
+    let admin = Admin::new(crate::client(&cluster).await);
+    let killed = quorum(&admin).await.leader_id;
+    cluster.kill(killed).await;
+    until("another one leads", async || admin.describe_quorum().await.is_ok_and(|now| now.leader_id != killed)).await;
+    crate::make(admin.client(), "made-by-another", 1).await;
+}
+
+#[tokio::test]
+async fn a_node_gets_a_snapshot_when_the_metadata_log_is_trimmed() {
+    let configs = [
+        ("metadata.log.max.record.bytes.between.snapshots", "100"),
+        ("metadata.log.segment.ms", "200"),
+        ("metadata.max.retention.bytes", "1"),
+        ("log.flush.offset.checkpoint.interval.ms", "100"),
+    ];
+    let (mut cluster, client, producer) = crate::begin(Cluster::start_with("snapshot", 3, 1, &configs), 1).await;
+    crate::produce(&producer, "t", 0..3).await;
+    until("the controller has trimmed its log", async || !cluster.has(1, METADATA_LOG)).await;
+    cluster.kill(3).await;
+    cluster.replace_disk(3);
+    cluster.run(3);
+    cluster.wait_ready().await;
+    until("node 3 knows of the topic and has copied it", async || cluster.log_bytes(3, "t-0") > 0).await;
+    assert_eq!(crate::consume(&client, "t", 3).await, [0, 1, 2]);
+}

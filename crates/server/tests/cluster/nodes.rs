@@ -243,6 +243,11 @@ impl Cluster {
         std::fs::read_to_string(self.members[id - 1].folder.join(file)).unwrap_or_default()
     }
 
+    /// Whether a node's log dir has this file.
+    pub(crate) fn has(&self, id: usize, file: &str) -> bool {
+        self.members[id - 1].folder.join(file).exists()
+    }
+
     /// The bytes of a file in a node's log dir.
     pub(crate) fn bytes_of(&self, id: usize, file: &str) -> Vec<u8> {
         std::fs::read(self.members[id - 1].folder.join(file)).expect("the file is there")
@@ -260,7 +265,7 @@ impl Cluster {
 
     /// Whether a node's log dir says that all of its logs were closed.
     pub(crate) fn is_marked_clean(&self, id: usize) -> bool {
-        self.members[id - 1].folder.join(".kafka_cleanshutdown").exists()
+        self.has(id, ".kafka_cleanshutdown")
     }
 
     /// Leaves a node as after a kill.

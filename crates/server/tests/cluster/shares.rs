@@ -3,9 +3,12 @@
 
 use super::nodes::Cluster;
 use crate::{PATIENCE, begin, produce};
-use client::{Admin, Client, ConfigResource, Fate, ShareConsumer, ShareOptions};
+use base::{ErrorCode, Uuid};
+use client::{Acks, Admin, Client, ConfigResource, Fate, Producer, ProducerOptions, ShareConsumer, ShareOptions};
+use protocol::messages::share_fetch_request::{FetchPartition, FetchTopic, ShareFetchRequest};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use std::time::Duration;
 
 /// Groups read from the start, which is not the default.
 async fn from_the_start(client: &Client, group: &str) {
@@ -95,4 +98,59 @@ async fn members_share_a_partition_and_a_member_that_goes_gives_back_what_it_hel
     assert_eq!(taken, (0..20).map(|value| (value, if value < 5 { 2 } else { 1 })).collect::<Vec<_>>());
     let offsets = Admin::new(client.clone()).share_offsets("workers").await.expect("it is known");
     assert_eq!(offsets.values().map(|offset| offset.lag).collect::<Vec<_>>(), [Some(0)]);
+}
+
+/// One node, on which the group `workers` is done with the only record of `t` and has no member.
+async fn at_rest(name: &str) -> (Cluster, Admin, Producer) {
+    let configs = [
+        ("offsets.topic.replication.factor", "1"),
+        ("share.coordinator.state.topic.replication.factor", "1"),
+        ("share.coordinator.state.topic.min.isr", "1"),
+    ];
+    let cluster = Cluster::start_with(name, 1, 1, &configs);
+    cluster.wait_ready().await;
+    let client = crate::client(&cluster).await;
+    from_the_start(&client, "workers").await;
+    let options = ProducerOptions { acks: Acks::Leader, linger: Duration::ZERO, ..ProducerOptions::default() };
+    let producer = Producer::new(client.clone(), options).await.expect("a producer");
+    produce(&producer, "t", 0..1).await;
+    let mut first = member(&client, "workers");
+    take(&mut first, 1, false).await;
+    first.leave().await.expect("it leaves");
+    (cluster, Admin::new(client), producer)
+}
+
+/// As in Apache Kafka 4.4. Members fetch again as soon as they are answered.
+#[tokio::test]
+async fn a_deleted_topic_does_not_cut_a_members_wait_for_the_others_short() {
+    let (cluster, admin, producer) = at_rest("shares-deleted").await;
+    let ids = [admin.describe_topic("t").await.expect("it is there").id, Uuid(99)];
+    let topic = |topic_id| FetchTopic { topic_id, partitions: vec![FetchPartition::default()], ..Default::default() };
+    let request = ShareFetchRequest {
+        group_id: Some("workers".into()),
+        member_id: Some("m".into()),
+        max_wait_ms: i32::MAX,
+        max_records: 10,
+        batch_size: 10,
+        topics: ids.map(topic).to_vec(),
+        ..ShareFetchRequest::default()
+    };
+    let channel = crate::client(&cluster).await.any_channel().await.expect("a connection");
+    let waiting = channel.start(&request, 1, PATIENCE).await.expect("it is sent");
+    produce(&producer, "t", 1..2).await;
+    let frame = waiting.response().await.expect("an answer");
+    let response = frame.decode().expect("a ShareFetch response");
+    let answer = |id| &response.responses.iter().find(|topic| topic.topic_id == id).expect("it is named").partitions[0];
+    assert_eq!(answer(ids[0]).acquired_records.len(), 1);
+    assert_eq!(answer(ids[1]).error_code, ErrorCode::UnknownTopicId.code());
+}
+
+#[tokio::test]
+async fn the_lag_of_a_share_group_counts_what_acks_1_has_confirmed() {
+    let (_cluster, admin, producer) = at_rest("shares-lag").await;
+    for value in 1..20 {
+        produce(&producer, "t", value..value + 1).await;
+        let offsets = admin.share_offsets("workers").await.expect("it is known");
+        assert_eq!(offsets.values().map(|offset| offset.lag).collect::<Vec<_>>(), [Some(i64::from(value))]);
+    }
 }

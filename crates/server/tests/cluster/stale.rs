@@ -10,6 +10,7 @@ use protocol::ApiKey;
 use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
+use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use protocol::wire::{Encode, Writer};
 use server::{Environment, Lanes};
@@ -294,4 +295,29 @@ async fn r47_log_dirs_are_told_again_after_a_controller_could_not_write_them_dow
         answered.expect("a request")(Ok(writer.buf.clone().into()));
     }
     cluster.wait_in_sync("t", 2).await;
+}
+
+#[tokio::test]
+async fn r44_a_follower_shows_consumers_nothing_beyond_its_high_watermark() {
+    let (cluster, admin, lane) = begin("follower-reads", &[("replica.lag.time.max.ms", "3600000")]).await;
+    make(&admin, "t", &[1, 2, 3]).await;
+    let options = ProducerOptions { acks: Acks::Leader, ..ProducerOptions::default() };
+    let producer = Producer::new(admin.client().clone(), options).await.expect("a producer");
+    let follower = admin.client().channel(Lane::COMMON, 2).await.expect("a connection");
+    let partitions = vec![FetchPartition { partition_max_bytes: 1 << 20, ..FetchPartition::default() }];
+    let topics = vec![FetchTopic { topic: "t".into(), partitions, ..FetchTopic::default() }];
+    let fetch = FetchRequest { replica_id: -1, session_epoch: -1, topics, ..FetchRequest::default() };
+    let shown = async || {
+        let frame = follower.send(&fetch, 11).await.expect("an answer");
+        let response = frame.decode().expect("a Fetch response");
+        let data = &response.responses[0].partitions[0];
+        (data.error_code, data.records.len() as u64)
+    };
+    // Node 3 stays in the ISR and copies nothing, so nothing is committed.
+    lane.is_deaf.store(true, Ordering::SeqCst);
+    produce(&producer, "t", 0..1).await;
+    until("node 2 has the record", async || cluster.log_bytes(2, "t-0") > 0).await;
+    assert_eq!(shown().await, (0, 0));
+    lane.is_deaf.store(false, Ordering::SeqCst);
+    until("node 2 shows it", async || shown().await == (0, cluster.log_bytes(2, "t-0"))).await;
 }

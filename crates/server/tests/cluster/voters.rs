@@ -127,6 +127,30 @@ async fn controllers_join_by_themselves_and_with_a_new_disk_again() {
         .await;
 }
 
+/// Apache Kafka 4.4.0 lets it join again at once (KAFKA-19850).
+#[tokio::test]
+async fn r18_a_controller_that_was_removed_stays_out_though_it_had_joined_by_itself() {
+    let configs = [("controller.quorum.auto.join.enable", "true")];
+    let mut cluster = Cluster::of("stays-out", 3, Quorum::Founded, &configs);
+    cluster.wait_ready().await;
+    let admin = Admin::new(client(&cluster).await);
+    until_voters_are(&admin, &[1, 2, 3]).await;
+    let before = quorum(&admin).await;
+    let voter = before.voters.iter().find(|voter| voter.node_id == 3).expect("it is a voter");
+    until("the change before is committed", async || admin.remove_controller(voter).await.is_ok()).await;
+    cluster.stop(3).await;
+    cluster.run(3);
+    cluster.wait_ready().await;
+    // A controller asks to join as soon as it has caught up, and so before it has these topics.
+    for topic in ["first", "second"] {
+        make(admin.client(), topic, 1).await;
+        until("node 3 has the topic", async || cluster.has(3, &format!("{topic}-0"))).await;
+    }
+    let after = quorum(&admin).await;
+    assert_eq!((ids(&after.voters), ids(&after.observers)), (vec![1, 2], vec![3]));
+    admin.add_controller(voter, &before.controllers[&3]).await.expect("an operator can still add it");
+}
+
 #[tokio::test]
 async fn a_controller_alone_serves_brokers_alone() {
     let (mut cluster, client, producer) = begin(Cluster::of("apart", 4, Quorum::Apart, &[]), 1).await;

@@ -31,6 +31,13 @@ pub(super) fn follower_ends_in_silence(scene: &Scene<'_>) -> Result<(), Fault> {
     cli.fed(&["produce", "rides"], &line_file(scene, "only")?)?;
     let said = cli.text(&["consume", "rides", "--follow", "--timeout", "1"])?;
     ensure(said == "only\n", || format!("a follower said {said:?}"))?;
+    node.stop()?;
+    // The time that a member takes to join is no silence.
+    let node = scene.plan()?.with("group.initial.rebalance.delay.ms", "3000").start(scene)?;
+    let cli = Cli::of(scene, &node)?;
+    cli.fed(&["produce", "walks"], &line_file(scene, "only")?)?;
+    let said = cli.text(&["consume", "walks", "--follow", "--timeout", "2", "--group", "g", "--from", "earliest"])?;
+    ensure(said == "only\n", || format!("a member said {said:?}"))?;
     node.stop()
 }
 

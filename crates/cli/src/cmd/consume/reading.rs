@@ -187,7 +187,7 @@ impl<'a> Reading<'a> {
                     return Err(Failure::said(format!("{topics} was not read to its end: nothing came for {seconds} s")));
                 }
             };
-            let before = self.progress.records;
+            let (before, was_joining) = (self.progress.records, self.is_joining);
             match polled {
                 Polled::Records(polled) => polled.iter().try_for_each(|records| self.take(records, printer))?,
                 Polled::Assigned(places) => self.assigned(places).await?,
@@ -198,7 +198,7 @@ impl<'a> Reading<'a> {
                 }
             }
             // A follower is also told of what is no record, such as a partition's new end.
-            if !follow || self.is_joining || self.progress.records > before {
+            if !follow || was_joining || self.progress.records > before {
                 last_news = Instant::now();
             }
             // A follower wants to see each record when it comes.

@@ -5,7 +5,7 @@ use crate::classic::{self, ClassicGroup};
 use crate::consumer::tests_support::image;
 use crate::consumer::{ConsumerGroup, LEAVE, LEAVE_STATIC, MemberState, State};
 use crate::settings::{Bounded, MigrationPolicy};
-use crate::testing::{Beat, Joining, World, beats, code, comes, joining};
+use crate::testing::{Beat, Joining, World, beats, code, first_beat, joining};
 use crate::{Group, Record, Settings, embedded};
 use base::{ErrorCode, Uuid};
 use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
@@ -78,7 +78,7 @@ fn one_classic(world: &mut World) -> (String, i32) {
 /// A classic member `c` and a member `m` of the consumer protocol that share `t`; the classic one's id and the epoch.
 fn mixed(world: &mut World) -> (String, i32) {
     let (id, generation) = one_classic(world);
-    let joined = world.beat(&comes("m")).expect("the group is upgraded");
+    let joined = world.beat(&first_beat("m")).expect("the group is upgraded");
     assert_eq!(joined.member_epoch, generation + 1);
     assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::RebalanceInProgress);
     let again = world.join(&joins(&id, &[0, 1, 2, 3, 4, 5]));
@@ -123,7 +123,7 @@ fn the_records_of_an_upgrade_are_in_kafkas_order() {
     let mut world = world();
     one_classic(&mut world);
     let mark = world.log.len();
-    world.beat(&comes("m")).expect("the group is upgraded");
+    world.beat(&first_beat("m")).expect("the group is upgraded");
     let [old, member, epoch, target, of, current, ..] = &world.log[mark..] else { panic!("{:?}", &world.log[mark..]) };
     assert!(matches!(old, Record::Classic(_, None)) && matches!(member, Record::ConsumerMember(_, Some(_))));
     assert!(
@@ -138,7 +138,7 @@ fn whoever_waits_in_a_classic_group_is_told_to_join_the_consumer_group() {
     let (id, generation) = one_classic(&mut world);
     let (_, second) = world.join_new(&joins("", &[]));
     assert!(world.waits(second), "the first has not joined");
-    world.beat(&comes("m")).expect("the group is upgraded");
+    world.beat(&first_beat("m")).expect("the group is upgraded");
     assert_eq!(code(world.joined(second).error_code), ErrorCode::RebalanceInProgress);
     assert_eq!(consumers(&world).members().len(), 3);
     assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::RebalanceInProgress);
@@ -196,13 +196,13 @@ fn the_policy_says_which_way_a_group_may_go() {
     ] {
         let mut world = World::with_image(settings(policy), image());
         one_classic(&mut world);
-        let upgraded = world.beat(&comes("m"));
+        let upgraded = world.beat(&first_beat("m"));
         assert_eq!(upgraded.is_ok(), up, "{policy:?}: {upgraded:?}");
         if let Err(refusal) = upgraded {
             assert_eq!(refusal.code, ErrorCode::GroupIdNotFound);
         }
         let mut world = World::with_image(settings(policy), image());
-        world.beat(&comes("m")).expect("a new group");
+        world.beat(&first_beat("m")).expect("a new group");
         let joined = world.join(&joins("", &[]));
         let joined = world.joined(joined);
         if policy == MigrationPolicy::Disabled {
@@ -222,7 +222,7 @@ fn what_cannot_be_upgraded_stays_as_it_is() {
     let mut world = world();
     let other = world.join(&Joining { protocol_type: "connect", version: 3, ..joining("") });
     drop(world.joined(other));
-    assert_eq!(world.beat(&comes("m")).expect_err("they are no consumers").code, ErrorCode::GroupIdNotFound);
+    assert_eq!(world.beat(&first_beat("m")).expect_err("they are no consumers").code, ErrorCode::GroupIdNotFound);
     let mut world = self::world();
     let (id, ticket) = world.join_new(&joins("", &[]));
     let generation = world.joined(ticket).generation_id;
@@ -233,13 +233,13 @@ fn what_cannot_be_upgraded_stays_as_it_is() {
     let synced = world.sync(&id, generation, &[(&id, &with_data)]);
     assert_eq!(world.synced(synced).0, ErrorCode::None);
     let mark = world.log.len();
-    let refusal = world.beat(&comes("m")).expect_err("its words would be lost");
+    let refusal = world.beat(&first_beat("m")).expect_err("its words would be lost");
     assert!(refusal.message.contains("custom assignor"), "{refusal}");
     assert_eq!((world.log.len(), world.heartbeat(&id, None, generation)), (mark, ErrorCode::None));
     let mut world = self::world();
     let (id, ticket) = world.join_new(&joining(""));
     let generation = world.joined(ticket).generation_id;
-    assert!(world.beat(&comes("m")).expect_err("`r` is no subscription").message.contains("malformed"));
+    assert!(world.beat(&first_beat("m")).expect_err("`r` is no subscription").message.contains("malformed"));
     let synced = world.sync(&id, generation, &[]);
     assert_eq!(world.synced(synced).0, ErrorCode::None);
 }
@@ -256,11 +256,11 @@ fn what_a_classic_member_says_of_itself_must_fit_a_record() {
     let mut world = world();
     let (id, ticket) = world.join_new(&wordy);
     let generation = world.joined(ticket).generation_id;
-    let refusal = world.beat(&comes("m")).expect_err("it cannot be written down");
+    let refusal = world.beat(&first_beat("m")).expect_err("it cannot be written down");
     assert!(refusal.message.contains("too much for a record"), "{refusal}");
     assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::None);
     let mut world = self::world();
-    world.beat(&comes("m")).expect("a new group");
+    world.beat(&first_beat("m")).expect("a new group");
     let joined = world.join(&Joining { version: 3, ..wordy });
     assert_eq!(code(world.joined(joined).error_code), ErrorCode::UnknownServerError);
     assert!(world.log.iter().all(|record| record.encoded_len() < 1 << 20));
@@ -294,7 +294,7 @@ fn classic_members_are_fenced_by_generation_and_protocol_r43() {
 fn a_classic_member_that_does_not_join_or_sync_in_time_is_out_r42() {
     let mut world = world();
     let (id, generation) = one_classic(&mut world);
-    world.beat(&comes("m")).expect("the group is upgraded");
+    world.beat(&first_beat("m")).expect("the group is upgraded");
     for _ in 0..11 {
         assert_eq!(world.heartbeat(&id, None, generation), ErrorCode::RebalanceInProgress);
         world.pass(5_500);
@@ -327,7 +327,7 @@ fn a_classic_member_that_falls_silent_is_out_after_its_own_session() {
 #[test]
 fn a_member_waits_until_what_it_shall_have_is_free_and_is_told_then() {
     let mut world = world();
-    world.beat(&comes("m")).expect("a new group");
+    world.beat(&first_beat("m")).expect("a new group");
     let id = {
         let first = world.join(&joins("", &[]));
         world.joined(first).member_id.to_string()
@@ -363,7 +363,7 @@ fn members_of_both_protocols_leave_by_leave_group() {
 #[test]
 fn an_empty_consumer_group_gives_way_to_a_classic_one_and_its_offsets_stay() {
     let mut world = world();
-    world.beat(&comes("m")).expect("a new group");
+    world.beat(&first_beat("m")).expect("a new group");
     assert_eq!(world.commit_offset("m", 2, 0, 5), ErrorCode::None);
     world.beat(&beats("m", LEAVE)).expect("it leaves");
     let stranger = world.join(&joins("stranger", &[]));
@@ -378,7 +378,7 @@ fn an_empty_consumer_group_gives_way_to_a_classic_one_and_its_offsets_stay() {
 #[test]
 fn a_static_classic_member_takes_the_place_of_the_last_consumer_without_a_rebalance() {
     let mut world = world();
-    world.beat(&Beat { instance: Some("i"), ..comes("m") }).expect("a new group");
+    world.beat(&Beat { instance: Some("i"), ..first_beat("m") }).expect("a new group");
     world.beat(&Beat { instance: Some("i"), ..beats("m", LEAVE_STATIC) }).expect("it leaves for a while");
     let back = world.join(&Joining { instance: Some("i"), ..joins("", &[]) });
     let back = world.joined(back);
@@ -390,7 +390,7 @@ fn a_static_classic_member_takes_the_place_of_the_last_consumer_without_a_rebala
     world.reload();
     assert_eq!(world.heartbeat(&id, Some("i"), 2), ErrorCode::None);
     // And a consumer takes the place of the classic one.
-    let again = world.beat(&Beat { instance: Some("i"), ..comes("n") }).expect("the group is upgraded");
+    let again = world.beat(&Beat { instance: Some("i"), ..first_beat("n") }).expect("the group is upgraded");
     assert_eq!(again.assignment.map(|all| all.topic_partitions[0].partitions.len()), Some(6));
     assert_eq!(consumers(&world).members().keys().collect::<Vec<_>>(), ["n"]);
     assert_eq!(world.heartbeat(&id, Some("i"), 2), ErrorCode::FencedInstanceId);
@@ -399,7 +399,7 @@ fn a_static_classic_member_takes_the_place_of_the_last_consumer_without_a_rebala
 #[test]
 fn a_static_classic_member_that_reads_something_else_rebalances_the_group() {
     let mut world = World::with_image(settings(MigrationPolicy::Bidirectional), image(&[("t", 6), ("u", 1)]));
-    world.beat(&Beat { instance: Some("i"), topics: Some(vec!["u"]), ..comes("m") }).expect("a new group");
+    world.beat(&Beat { instance: Some("i"), topics: Some(vec!["u"]), ..first_beat("m") }).expect("a new group");
     let joined = world.join(&joins("x", &[]));
     assert_eq!(world.joined(joined).error_code, 0);
     let back = world.join(&Joining { instance: Some("i"), ..joins("", &[]) });

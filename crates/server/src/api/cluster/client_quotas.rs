@@ -54,7 +54,7 @@ pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeClien
         wanted.iter().all(|part| has(entity, part)) && (!request.strict || entity.len() == wanted.len())
     });
     let entries = selected.map(|entity| EntryData {
-        entity: entity.iter().map(told).collect(),
+        entity: entity.iter().map(entity_data).collect(),
         values: image
             .quotas_of(entity)
             .map(|(key, value)| ValueData { key: Cow::Owned(key.to_owned()), value, ..ValueData::default() })
@@ -68,7 +68,7 @@ pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeClien
     })
 }
 
-fn told((kind, name): &(String, Option<String>)) -> EntityData<'static> {
+fn entity_data((kind, name): &(String, Option<String>)) -> EntityData<'static> {
     EntityData {
         entity_type: Cow::Owned(kind.clone()),
         entity_name: name.clone().map(Cow::Owned),
@@ -90,8 +90,9 @@ fn wanted<'a>(components: &'a [ComponentData<'_>]) -> Result<BTreeMap<EntityKind
             (matches::EXACTLY, Some(name)) => Some(Some(name)),
             (matches::THE_DEFAULT, None) => Some(None),
             (matches::ANY, None) => None,
-            (kind @ matches::EXACTLY..=matches::ANY, _) => {
-                return Err(invalid(format!("A name belongs to match type 0 and to no other; this is {kind}.")));
+            (matches::EXACTLY, None) => return Err(invalid("An exact match needs a name.".to_owned())),
+            (matches::THE_DEFAULT | matches::ANY, Some(_)) => {
+                return Err(invalid("Only an exact match takes a name.".to_owned()));
             }
             (unknown, _) => return Err(invalid(format!("Unknown match type {unknown}"))),
         };

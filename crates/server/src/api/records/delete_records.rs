@@ -163,7 +163,7 @@ async fn keep_own_starts(broker: &Broker, wanted: &[Wanted]) -> Vec<ErrorCode> {
 async fn replicas_follow(wanted: &[Wanted], signal: &Arc<Signal>) {
     let is_behind = |one: &Wanted| one.partition.wait_deleted(one.start, signal) == Ok(None);
     while wanted.iter().filter(|one| is_behind(one)).count() > 0 {
-        signal.told().await;
+        signal.notified().await;
     }
 }
 

@@ -6,7 +6,7 @@ mod schemas;
 mod transactions;
 
 use crate::broker::Broker;
-use crate::partitions::partition::{Partition, Signal, Together, Written};
+use crate::partitions::partition::{CommitGroup, Partition, Signal, Written};
 use crate::request::caller::Caller;
 use crate::request::timers::Timers;
 use authorizer::{Operation, Resource};
@@ -209,9 +209,9 @@ fn answer(
 /// once each of them may be committed. Adds what never will be to `refused`, with the reason.
 fn join(pending: Vec<PendingAck>, signal: &Arc<Signal>, refused: &mut Vec<(PendingAck, Refusal)>) -> Vec<PendingAck> {
     signal.expect(pending.len());
-    let mut together = Together::default();
+    let mut group = CommitGroup::default();
     let still_open = |ack: PendingAck| {
-        match ack.partition.wait_committed(ack.awaited, signal, &mut together) {
+        match ack.partition.wait_committed(ack.awaited, signal, &mut group) {
             Ok(false) => return Some(ack),
             Ok(true) => {}
             Err(refusal) => refused.push((ack, refusal)),

@@ -62,11 +62,11 @@ pub(super) async fn begin_states(broker: Arc<Broker>, of_node: Caller, group: Ar
         }
         outcomes[usize::from(outcome.is_ok())].entry(place.0).or_default().insert(place.1);
     }
-    told(&broker, &group, &outcomes);
+    note_states(&broker, &group, &outcomes);
 }
 
 /// Tells the group which states are there (the second), and which are not.
-pub(super) fn told(broker: &Broker, group: &str, outcomes: &[BTreeMap<Uuid, BTreeSet<i32>>; 2]) {
+pub(super) fn note_states(broker: &Broker, group: &str, outcomes: &[BTreeMap<Uuid, BTreeSet<i32>>; 2]) {
     let Ok(index) = GroupCoordinator::shard_of(&broker.image(), group) else { return };
     for (topics, is_there) in outcomes.iter().zip([false, true]).filter(|(topics, _)| !topics.is_empty()) {
         broker.groups.step(index, |groups, now, effects| groups.share_begun(now, group, topics, is_there, effects));

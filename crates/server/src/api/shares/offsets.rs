@@ -3,7 +3,7 @@
 
 mod latest;
 
-use super::heartbeat::{begin, told};
+use super::heartbeat::{begin, note_states};
 use super::share_protocol;
 use crate::api::groups::{mismatch, settled};
 use crate::broker::Broker;
@@ -52,11 +52,7 @@ async fn ask(
 }
 
 fn check_id(group: &str) -> Result<(), Refusal> {
-    if group.is_empty() {
-        Err(Refusal::new(ErrorCode::InvalidGroupId, ErrorCode::InvalidGroupId.name()))
-    } else {
-        Ok(())
-    }
+    if group.is_empty() { Err(Refusal::new(ErrorCode::InvalidGroupId, "a group has a name")) } else { Ok(()) }
 }
 
 /// The words of a refusal, if it has any.
@@ -131,7 +127,8 @@ async fn describe_one(
             }
         }
     }
-    let latest = latest::offsets(broker, &places, |place| summaries.get(&place).is_some_and(is_counted)).await;
+    let latest =
+        latest::offsets(broker, caller.timers(), &places, |place| summaries.get(&place).is_some_and(is_counted)).await;
     let topics = places.into_iter().map(|(topic_id, (name, partitions))| {
         let partitions = partitions.into_iter().map(|index| {
             let place = (topic_id, index);
@@ -229,7 +226,7 @@ async fn alter_checked(
             let failed = partitions.filter(|one| one.partition_index == index);
             failed.for_each(|one| *one = altered(index, Some(&refusal)));
         }
-        told(broker, &group, &outcomes);
+        note_states(broker, &group, &outcomes);
     }
     responses.extend(done.topics);
     Ok(AlterShareGroupOffsetsResponse { responses, ..AlterShareGroupOffsetsResponse::default() })

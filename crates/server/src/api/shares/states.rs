@@ -55,7 +55,7 @@ fn answer<T: 'static, R: Response + 'static>(
                     Ok(answer) => answer.await.unwrap_or_else(|_| Err(gone())),
                     Err(refusal) => Err(refusal),
                 };
-                said.push(partition(index, told(outcome)));
+                said.push(partition(index, outcome_of(outcome)));
             }
             results.push((topic, said));
         }
@@ -63,7 +63,7 @@ fn answer<T: 'static, R: Response + 'static>(
     }))
 }
 
-fn told(outcome: Result<Said, Refusal>) -> Outcome {
+fn outcome_of(outcome: Result<Said, Refusal>) -> Outcome {
     match outcome {
         Ok(said) => (0, None, said),
         Err(refusal) => (refusal.code.code(), Some(refusal.message).filter(|why| !why.is_empty()), Said::Done),

@@ -2,7 +2,7 @@
 
 use crate::broker::Broker;
 use crate::coordinators::markers::{Marker, Writing};
-use crate::partitions::partition::{Signal, Together};
+use crate::partitions::partition::{CommitGroup, Signal};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use base::{ErrorCode, ProducerEpoch, ProducerId};
@@ -32,7 +32,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &WriteTxnMa
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
         let deadline = broker.clock.monotonic().plus_millis(COMMIT_MS_MAX);
-        while !writing.settle(&signal, &mut Together::default()) {
+        while !writing.settle(&signal, &mut CommitGroup::default()) {
             if !broker.wait(caller.timers(), &signal, deadline).await {
                 break;
             }

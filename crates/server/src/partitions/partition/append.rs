@@ -14,7 +14,7 @@ use storage::{AppendError, Appended, Log, NewTransaction, ProducerRefusal};
 pub(super) enum Asks {
     /// The append itself.
     Append,
-    /// Its caller, when it has appended everything that it has: see [`super::Together`].
+    /// Its caller, when it has appended everything that it has: see [`super::CommitGroup`].
     Caller,
     /// As [`Asks::Caller`], and the caller also asks for the write of records with acks=1: see
     /// [`Partition::write_out`].

@@ -1,7 +1,7 @@
 mod gather;
 
 use super::append::Asks;
-use super::{Event, Home, Partition, Signal, Together, log_config};
+use super::{CommitGroup, Event, Home, Partition, Signal, log_config};
 use base::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, TopicPartition};
 use config::TopicConfig;
 use disks::Room;
@@ -248,7 +248,7 @@ fn what_acks_1_wrote_is_committed_once_somebody_waits_for_it_or_the_bound_is_rea
     append(1);
     assert!(round(&disk, &committer));
     append(1);
-    let waits = partition.wait_committed(below(4), &Arc::default(), &mut Together::default());
+    let waits = partition.wait_committed(below(4), &Arc::default(), &mut CommitGroup::default());
     assert_eq!(waits, Ok(false));
     append(-1);
     assert!(round(&disk, &committer));
@@ -323,14 +323,14 @@ fn a_request_to_many_partitions_is_committed_in_one_round_and_woken_once() {
         partition.append_produced(&batch, -1, None, Timestamp(0)).unwrap();
         assert!(!round(&disk, &committer), "who appends has not said that this is all");
     }
-    let (signal, mut together) = (Arc::new(Signal::default()), Together::default());
+    let (signal, mut group) = (Arc::new(Signal::default()), CommitGroup::default());
     signal.expect(all.len());
     for partition in &all {
-        assert_eq!(partition.wait_committed(below(1), &signal, &mut together), Ok(false));
+        assert_eq!(partition.wait_committed(below(1), &signal, &mut group), Ok(false));
     }
     assert!(!round(&disk, &committer));
-    drop(together);
-    let mut told = std::pin::pin!(signal.told());
+    drop(group);
+    let mut told = std::pin::pin!(signal.notified());
     let mut cx = Context::from_waker(Waker::noop());
     assert!(told.as_mut().poll(&mut cx).is_pending());
     let mut begun = committer.begin().expect("all are asked for");
@@ -358,7 +358,7 @@ fn a_signal_is_fulfilled_only_when_all_have_told_and_none_has_doubted() {
 #[test]
 fn a_signal_wakes_when_the_last_has_told() {
     let (signal, mut cx) = (Signal::default(), Context::from_waker(Waker::noop()));
-    let mut woken = || std::pin::pin!(signal.told()).poll(&mut cx).is_ready();
+    let mut woken = || std::pin::pin!(signal.notified()).poll(&mut cx).is_ready();
     signal.tell();
     assert!(woken(), "nobody else is awaited");
     signal.expect(3);
@@ -472,9 +472,9 @@ fn r13_a_replica_begins_within_a_batch() {
     let nothing = partition.read_for_copy(None, 1 << 20).unwrap();
     assert_eq!(partition.append_copied(epoch, &builder.build(), Offset(9), start, Timestamp(0)), Ok(true));
     assert_eq!((partition.log_start_offset(), partition.log_end()), (start, Offset(9)));
-    let (signal, mut together) = (Arc::new(Signal::default()), Together::default());
-    assert!(partition.wait_durable(&signal, &mut together));
-    drop(together);
+    let (signal, mut group) = (Arc::new(Signal::default()), CommitGroup::default());
+    assert!(partition.wait_durable(&signal, &mut group));
+    drop(group);
     assert!(round(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(9));
     // A move to another log dir began while there was nothing to copy. That log dir went offline upon this batch.

@@ -60,19 +60,19 @@ impl Signal {
     }
 
     /// Waits until the request is woken, or ends at once when it was since the last time.
-    pub(crate) async fn told(&self) {
+    pub(crate) async fn notified(&self) {
         self.notify.notified().await;
     }
 }
 
 impl Partition {
     /// As [`Partition::is_committed`]; when they are not, `signal` is told once they are or may never be, and the
-    /// commit is asked for with `together`.
+    /// commit is asked for with `group`.
     pub(crate) fn wait_committed(
         self: &Arc<Self>,
         awaited: Awaited,
         signal: &Arc<Signal>,
-        together: &mut Together,
+        group: &mut CommitGroup,
     ) -> Result<bool, Refusal> {
         let mut state = self.lock();
         let committed = state.is_committed(awaited)?;
@@ -84,7 +84,7 @@ impl Partition {
         }
         drop(state);
         if enqueue != Queued::No {
-            together.add(self);
+            group.add(self);
         }
         wake(followers);
         Ok(committed)
@@ -101,9 +101,9 @@ impl Partition {
         self.enqueue(enqueue);
     }
 
-    /// Tells `signal` once more of the log is on disk, for which a commit is asked for with `together`; false when all
+    /// Tells `signal` once more of the log is on disk, for which a commit is asked for with `group`; false when all
     /// of it is.
-    pub(crate) fn wait_durable(self: &Arc<Self>, signal: &Arc<Signal>, together: &mut Together) -> bool {
+    pub(crate) fn wait_durable(self: &Arc<Self>, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
         let mut state = self.lock();
         if !state.replica.awaits_sync() || state.deleted || state.log.offline().is_some() {
             return false;
@@ -112,7 +112,7 @@ impl Partition {
         let enqueue = state.queue(Queued::Now);
         drop(state);
         if enqueue != Queued::No {
-            together.add(self);
+            group.add(self);
         }
         true
     }
@@ -141,12 +141,12 @@ impl Partition {
 /// Partitions whose commit is asked for at once, when this is dropped. One by one, the first would begin a round that
 /// all others have to wait for before theirs.
 #[derive(Default)]
-pub(crate) struct Together {
+pub(crate) struct CommitGroup {
     committer: Option<Arc<Committer>>,
     members: Vec<Arc<dyn Commit>>,
 }
 
-impl Together {
+impl CommitGroup {
     /// `partition` is marked as queued.
     pub(super) fn add(&mut self, partition: &Arc<Partition>) {
         let home = partition.home.load();
@@ -170,7 +170,7 @@ impl Together {
     }
 }
 
-impl Drop for Together {
+impl Drop for CommitGroup {
     fn drop(&mut self) {
         self.ask();
     }

@@ -113,3 +113,21 @@ fn a_fresh_volume_is_formatted_by_the_server_and_a_folder_with_other_things_is_n
     assert!(format_empty(&config).is_ok_and(|formatted| formatted));
     assert!(scratch.join("b/lost+found").is_dir() && scratch.join("b/meta.properties").is_file());
 }
+
+#[test]
+fn initial_controllers_are_the_first_voters_and_give_this_node_its_directory_id() {
+    let scratch = Scratch::new("format-initial");
+    let named = "7@127.0.0.1:9093:AAAAAAAAQACAAAAAAAAABw,8@other.example:9193:AAAAAAAAQACAAAAAAAAACA";
+    let config = properties(&scratch, BOOTSTRAP_SERVERS);
+    run(&FormatArgs { standalone: false, initial_controllers: Some(named.to_owned()), ..args(config) })
+        .expect("formats");
+    let path = scratch.join("a/__cluster_metadata-0/00000000000000000000-0000000000.checkpoint");
+    let snapshot = SnapshotReader::read(&std::fs::read(path).expect("reads")).expect("a snapshot");
+    let voters = snapshot.voters.expect("a dynamic quorum").voters;
+    let shown = voters.iter().map(|voter| {
+        format!("{}@{}:{}:{}", voter.node, voter.endpoints[0].host, voter.endpoints[0].port, voter.directory_id)
+    });
+    assert_eq!(shown.collect::<Vec<_>>().join(","), named);
+    let meta = MetaProperties::load(&RealDisk::new(), &scratch.join("a")).expect("reads").expect("is formatted");
+    assert_eq!(meta.directory_id, Some(voters[0].directory_id));
+}

@@ -78,8 +78,11 @@ pub(super) struct Attempt {
 
 impl Attempt {
     pub(super) fn is_enough(&self, plan: &Plan) -> bool {
-        let has_errors = self.outcomes.iter().any(Result::is_err);
-        plan.targets.is_empty() || plan.wish.records_max <= 0 || has_errors || self.bytes >= plan.bytes_min.max(1)
+        // A deleted topic does not end the wait for the others, or the member would ask for it without a pause.
+        let errors = || self.outcomes.iter().filter_map(|outcome| Some(outcome.as_ref().err()?.code));
+        let is_lasting = |code| matches!(code, ErrorCode::UnknownTopicId | ErrorCode::UnknownTopicOrPartition);
+        let is_urgent = errors().count() == plan.targets.len() || !errors().all(is_lasting);
+        is_urgent || plan.wish.records_max <= 0 || self.bytes >= plan.bytes_min.max(1)
     }
 }
 

@@ -3,6 +3,8 @@
 use crate::broker::Broker;
 use crate::partitions::partition::Isolation;
 use crate::replicas::address_of;
+use crate::request::commits::Commits;
+use crate::request::timers::Timers;
 use base::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 use group::share::Places;
 use net::PeerError;
@@ -10,6 +12,7 @@ use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsets
 use share::sessions::Place;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use std::sync::Arc;
 use std::time::Duration;
 
 const TIMEOUT: Duration = Duration::from_secs(5);
@@ -19,16 +22,22 @@ const VERSION: i16 = 9;
 
 type Ends = BTreeMap<Place, Result<i64, ErrorCode>>;
 
-/// Where the partitions end that `is_asked` for.
-pub(super) async fn offsets(broker: &Broker, places: &Places, is_asked: impl Fn(Place) -> bool) -> Ends {
+/// Where the partitions end that `is_asked` for. Like ListOffsets, it waits for what acks=1 has confirmed.
+pub(super) async fn offsets(
+    broker: &Broker,
+    timers: &Timers,
+    places: &Places,
+    is_asked: impl Fn(Place) -> bool,
+) -> Ends {
+    let (mut own, mut commits) = (Vec::new(), Commits::default());
     let (mut ends, mut others) = (Ends::new(), BTreeMap::<NodeId, Vec<(Place, &str)>>::new());
     for (topic, (name, partitions)) in places {
         for place in partitions.iter().map(|index| (*topic, *index)).filter(|place| is_asked(*place)) {
             match broker.leader_of(place.0, "", place.1) {
                 Some((leader, _)) if leader == broker.node_id => {
                     let found = broker.partition_by_id(place.0, place.1);
-                    let found = found.and_then(|here| here.latest(LeaderEpoch(-1), Isolation::ReadUncommitted));
-                    ends.insert(place, found.map(|found| found.offset).map_err(|refusal| refusal.code));
+                    found.iter().for_each(|here| commits.add(Arc::clone(here)));
+                    own.push((place, found));
                 }
                 Some((leader, _)) => others.entry(leader).or_default().push((place, name)),
                 None => {
@@ -36,6 +45,14 @@ pub(super) async fn offsets(broker: &Broker, places: &Places, is_asked: impl Fn(
                 }
             }
         }
+    }
+    commits.wait(broker, timers).await;
+    for (place, found) in own {
+        let found = found.and_then(|here| {
+            commits.check(&here)?;
+            here.latest(LeaderEpoch(-1), Isolation::ReadUncommitted)
+        });
+        ends.insert(place, found.map(|found| found.offset).map_err(|refusal| refusal.code));
     }
     for (leader, places) in others {
         if let Err(error) = ask(broker, leader, &places, &mut ends).await {

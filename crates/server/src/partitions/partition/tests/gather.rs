@@ -31,6 +31,12 @@ impl Pair {
         pair
     }
 
+    fn use_page_cache(&self) {
+        let own = BTreeMap::from([("durability".to_owned(), "pagecache".to_owned())]);
+        let topic = Arc::new(TopicConfig::resolve(&|_| None, &own).unwrap());
+        self.partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
+    }
+
     fn produce(&self) {
         self.produce_with(Signal::default());
     }
@@ -39,7 +45,7 @@ impl Pair {
         let bytes = batch();
         let written = self.partition.append_produced(&ValidBatch::internal(&bytes).unwrap(), -1, None, Timestamp(0));
         let awaited = written.unwrap().awaited.expect("it is not committed yet");
-        assert_eq!(self.partition.wait_committed(awaited, &Arc::new(signal), &mut Together::default()), Ok(false));
+        assert_eq!(self.partition.wait_committed(awaited, &Arc::new(signal), &mut CommitGroup::default()), Ok(false));
     }
 
     fn round(&self) -> bool {
@@ -104,10 +110,22 @@ fn buffered_records_are_written_before_pagecache_confirms_them() {
     (0..2).for_each(|_| pair.produce());
     let written = || pair.disk.file_len(Path::new("/d/t-0/00000000000000000000.log")).unwrap();
     assert!(written() < pair.partition.size_bytes());
-    let own = BTreeMap::from([("durability".to_owned(), "pagecache".to_owned())]);
-    let topic = Arc::new(TopicConfig::resolve(&|_| None, &own).unwrap());
-    pair.partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
+    pair.use_page_cache();
     assert_eq!(written(), pair.partition.size_bytes());
+}
+
+#[test]
+fn a_follower_gets_a_producers_requests_together_under_pagecache_too() {
+    let pair = Pair::gathering();
+    pair.use_page_cache();
+    (0..3).for_each(|_| pair.produce());
+    pair.clock.advance(1);
+    assert!(!pair.fetch(9));
+    pair.produce();
+    assert!(!pair.fetch(9), "two more are expected");
+    pair.clock.advance(2);
+    pair.round();
+    assert!(pair.fetch(9), "the committer ends the hold, though it has nothing to sync");
 }
 
 /// Told first, the oldest request woke its connection while the others were not ready: three sends a round, not one.

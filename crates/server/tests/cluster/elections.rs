@@ -1,0 +1,54 @@
+//! Partitions whose replicas in sync have all gone: which replica may lead then (KIP-966).
+
+use super::nodes::{Cluster, until};
+use crate::{consume, produce};
+use client::{Admin, ConfigResource, NewTopic, Producer, ProducerOptions};
+use std::collections::BTreeMap;
+
+/// Node 1 is the controller. Topic `t` is on nodes 2 and 3, and has three records.
+async fn begin(name: &str, min_in_sync: &str) -> (Cluster, Admin, Producer) {
+    let cluster = Cluster::start_with(name, 3, 1, &[("auto.leader.rebalance.enable", "false")]);
+    cluster.wait_ready().await;
+    let admin = Admin::new(crate::client(&cluster).await);
+    let configs = BTreeMap::from([("min.insync.replicas".to_owned(), min_in_sync.to_owned())]);
+    let assignments = BTreeMap::from([(0, vec![2, 3])]);
+    let topic = NewTopic { name: "t".to_owned(), assignments, configs, ..NewTopic::default() };
+    admin.create_topic(&topic, false).await.expect("the topic is made");
+    let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
+    produce(&producer, "t", 0..3).await;
+    (cluster, admin, producer)
+}
+
+async fn until_led_by(admin: &Admin, leader: i32) {
+    let leads = async || admin.describe_topic("t").await.is_ok_and(|topic| topic.partitions[0].leader == leader);
+    until(&format!("the leader is {leader}"), leads).await;
+}
+
+/// Its registration names the epoch in which it stopped. After a kill it names none, and the replica waits.
+#[tokio::test]
+async fn r11_a_replica_that_stopped_cleanly_with_everything_may_lead() {
+    let (mut cluster, admin, _) = begin("clean-epoch", "2").await;
+    cluster.stop(3).await;
+    cluster.kill(2).await;
+    until_led_by(&admin, -1).await;
+    cluster.run(3);
+    until_led_by(&admin, 3).await;
+}
+
+/// The election used to wait for the next balancing of leaders, which may be switched off.
+#[tokio::test]
+async fn a_partition_gets_a_leader_once_unclean_elections_are_allowed_and_its_producer_goes_on() {
+    let (mut cluster, admin, producer) = begin("unclean", "1").await;
+    cluster.stop(3).await;
+    produce(&producer, "t", 100..103).await;
+    cluster.kill(2).await;
+    until_led_by(&admin, -1).await;
+    cluster.run(3);
+    cluster.wait_ready().await;
+    until_led_by(&admin, -1).await;
+    let allowed = BTreeMap::from([("unclean.leader.election.enable".to_owned(), Some("true".to_owned()))]);
+    admin.alter_configs(&ConfigResource::Topic("t".to_owned()), &allowed).await.expect("it is set");
+    until_led_by(&admin, 3).await;
+    produce(&producer, "t", 3..6).await;
+    assert_eq!(consume(admin.client(), "t", 6).await, (0..6).collect::<Vec<_>>());
+}
