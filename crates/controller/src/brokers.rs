@@ -103,7 +103,11 @@ impl Controller {
     /// nobody could take over.
     fn end_earlier(&self, request: &BrokerRegistrationRequest<'_>) -> Vec<VersionedRecord> {
         let node = NodeId(request.broker_id);
-        let Some(known) = self.image.broker(node).filter(|_| !self.is_alone(node)) else { return Vec::new() };
+        if self.is_alone(node) {
+            return Vec::new();
+        }
+        // An id that was unregistered may still be named as eligible, and nothing is known of its new disk.
+        let Some(known) = self.image.broker(node) else { return self.without(&[node], &[node]) };
         let lossy = if known.epoch().0 == request.previous_broker_epoch { vec![] } else { vec![node] };
         if known.is_fenced() && lossy.is_empty() {
             return Vec::new();

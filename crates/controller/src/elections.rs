@@ -132,7 +132,7 @@ impl Controller {
             let set = self.topic_setting(topic, "min.insync.replicas");
             set.and_then(|value| value.trim().parse().ok()).unwrap_or(1)
         };
-        let min_isr = (self.image.feature(ELIGIBLE_REPLICAS) > 0).then(min_isr);
+        let min_isr = (self.image.feature(ELIGIBLE_REPLICAS) > 0 && self.version().has_elr()).then(min_isr);
         change(partition, Wish { min_isr, ..wish }, can_lead)
     }
 

@@ -32,8 +32,12 @@ impl Controller {
         let mut records: Vec<VersionedRecord> = Vec::new();
         let mut results = Vec::new();
         let mut first_error = None;
+        let raised = request.feature_updates.iter().find(|update| update.feature == METADATA_VERSION);
+        let raised = raised.and_then(|update| MetadataVersion::from_level(update.max_version_level));
+        let next_version = raised.unwrap_or(self.version());
         for update in &request.feature_updates {
-            match self.check_update(update, version, kraft_version) {
+            let checked = self.check_update(update, version, kraft_version);
+            match checked.and_then(|()| self.check_cluster_supports(update, next_version)) {
                 // A level that is set already needs no record, and kraft.version must not have one (KIP-853).
                 Ok(()) if self.image.feature(&update.feature) == update.max_version_level => {}
                 Ok(()) if update.feature == KRAFT_VERSION => {}
@@ -50,9 +54,7 @@ impl Controller {
         if first_error.is_some() || request.validate_only {
             records.clear();
         } else {
-            let raised = request.feature_updates.iter().find(|update| update.feature == METADATA_VERSION);
-            let version = raised.and_then(|update| MetadataVersion::from_level(update.max_version_level));
-            records.extend(self.missing_controllers(version.unwrap_or(self.version())));
+            records.extend(self.missing_controllers(next_version));
             let is_raised =
                 |update: &FeatureUpdateKey<'_>| update.feature == ELIGIBLE_REPLICAS && update.max_version_level > 0;
             if self.image.feature(ELIGIBLE_REPLICAS) == 0 && request.feature_updates.iter().any(is_raised) {
@@ -116,6 +118,42 @@ impl Controller {
             return invalid(format!(
                 "Refusing to perform the requested downgrade of {name} because it might delete metadata information."
             ));
+        }
+        Ok(())
+    }
+
+    /// Refuses a level that the metadata log cannot hold at `next_version`, or that a registered node does not have.
+    fn check_cluster_supports(
+        &self,
+        update: &FeatureUpdateKey<'_>,
+        next_version: MetadataVersion,
+    ) -> Result<(), Refusal> {
+        let (name, level) = (&*update.feature, update.max_version_level);
+        let invalid = |why: String| {
+            let why = format!("Invalid update version {level} for feature {name}. {why}");
+            Err(Refusal::new(ErrorCode::InvalidUpdateVersion, why))
+        };
+        if name == ELIGIBLE_REPLICAS && level > 0 && !next_version.has_elr() {
+            return invalid("It needs metadata.version 4.0-IV1 or later: raise that first.".into());
+        }
+        let brokers = self.image.brokers().map(|broker| {
+            let known = broker.record.features.iter().find(|feature| feature.name == name);
+            let range = known.map(|known| (known.min_supported_version, known.max_supported_version));
+            ("Broker", broker.record.broker_id, range)
+        });
+        let others = self.image.controllers().filter(|other| other.controller_id != self.settings.node_id.0);
+        let controllers = others.map(|other| {
+            let known = other.features.iter().find(|feature| feature.name == name);
+            let range = known.map(|known| (known.min_supported_version, known.max_supported_version));
+            ("Controller", other.controller_id, range)
+        });
+        for (role, id, range) in brokers.chain(controllers) {
+            let (min, max) = range.unwrap_or((0, 0));
+            if !(min..=max).contains(&level) {
+                return invalid(format!(
+                    "{role} {id} only supports versions {min}-{max}. Upgrade it, or unregister it if it is gone."
+                ));
+            }
         }
         Ok(())
     }

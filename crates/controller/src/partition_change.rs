@@ -2,8 +2,8 @@
 //! controller itself, so that the rules hold for all.
 //!
 //! A leader is in sync and can be reached. The last replica in sync stays so when it goes: only it has everything that
-//! was confirmed. The leader's epoch grows with each new leader, and at the end of a reassignment, since the leader
-//! then has other followers.
+//! was confirmed. The leader's epoch grows with each new leader, and when a reassignment ends or drops a replica,
+//! since the leader then has other followers.
 //!
 //! Where a cluster keeps eligible leader replicas (KIP-966) all may leave the ISR. With fewer than
 //! `min.insync.replicas` in sync nothing more is confirmed, so replicas that leave from then on have everything too,
@@ -77,7 +77,8 @@ pub(crate) fn change(
     if wish.min_isr.is_some() && next.leader == NodeId::NONE && partition.leader != NodeId::NONE {
         next.last_known_elr = vec![partition.leader];
     }
-    let record = difference(partition, &next, ends);
+    let drops = partition.replicas.iter().any(|node| !next.replicas.contains(node));
+    let record = difference(partition, &next, ends || drops);
     if record == PartitionChangeRecord::default() {
         return None;
     }

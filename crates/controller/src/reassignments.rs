@@ -83,8 +83,9 @@ impl Controller {
         may_change_factor: bool,
     ) -> Result<Wish, Refusal> {
         let settled = settled(partition);
-        if wanted.len() != settled.len() && !may_change_factor {
-            let why = format!("the partition has {} replicas, the reassignment {}", settled.len(), wanted.len());
+        let factor = partition.replicas.iter().filter(|node| !partition.removing.contains(node)).count();
+        if wanted.len() != factor && !may_change_factor {
+            let why = format!("the partition has {factor} replicas, the reassignment {}", wanted.len());
             return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, why));
         }
         let missing = |of: &[NodeId], from: &[NodeId]| -> Vec<NodeId> {

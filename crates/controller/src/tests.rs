@@ -105,6 +105,12 @@ fn a_new_controller_aborts_the_transaction_that_its_predecessor_left_open() {
 }
 
 fn registration(id: i32) -> BrokerRegistrationRequest<'static> {
+    let feature = |feature: &metadata::Feature| Feature {
+        name: Cow::Borrowed(feature.name),
+        min_supported_version: feature.min,
+        max_supported_version: feature.max,
+        ..Feature::default()
+    };
     BrokerRegistrationRequest {
         broker_id: id,
         cluster_id: Cow::Borrowed("c"),
@@ -115,12 +121,7 @@ fn registration(id: i32) -> BrokerRegistrationRequest<'static> {
             port: 1,
             ..Listener::default()
         }],
-        features: vec![Feature {
-            name: Cow::Borrowed("metadata.version"),
-            min_supported_version: 7,
-            max_supported_version: 33,
-            ..Feature::default()
-        }],
+        features: metadata::SUPPORTED_FEATURES.iter().map(feature).collect(),
         log_dirs: vec![Uuid(5_000 + id as u128)],
         ..BrokerRegistrationRequest::default()
     }

@@ -2,7 +2,7 @@
 
 use crate::placement::{Usable, place};
 use crate::{Controller, Decision, Spend, VersionedRecord};
-use base::{ErrorCode, LeaderEpoch, NodeId, Refusal, Uuid};
+use base::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Refusal, Uuid};
 use config::{ConfigSource, Origin, Overrides, describe_topic, validate_topic};
 use metadata::{
     BrokerRegistration, PartitionRegistration, TopicImage, check_topic_name, has_collision, partition_record,
@@ -170,7 +170,7 @@ impl Controller {
                 ));
             }
         }
-        if !ids.iter().any(|id| self.image.is_alive(NodeId(*id))) {
+        if !ids.iter().any(|id| self.image.may_be_in_sync(NodeId(*id), BrokerEpoch::NONE)) {
             return invalid(
                 "All brokers specified in the manual partition assignment are fenced or in controlled shutdown.".into(),
             );

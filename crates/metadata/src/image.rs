@@ -443,9 +443,12 @@ impl MetadataImage {
                 .by_id(id)
                 .into_iter()
                 .flat_map(|t| t.partitions_from(0))
+                .filter(|(_, p)| !(p.elr.is_empty() && p.last_known_elr.is_empty()))
                 .map(|(i, p)| (i, p.clone()))
                 .collect();
             for (index, mut partition) in partitions {
+                // Kafka's nodes count this as a change of the partition, and all nodes have to count alike.
+                partition.partition_epoch = partition.partition_epoch.saturating_add(1);
                 partition.elr.clear();
                 partition.last_known_elr.clear();
                 self.topics.set_partition(id, index, partition);

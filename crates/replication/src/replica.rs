@@ -246,7 +246,9 @@ impl Replica {
     pub fn readable_from(&self, offset: Offset) -> impl Iterator<Item = NodeId> {
         let others = self.others.iter().filter(|_| self.leads());
         others.flat_map(move |others| {
-            let has_it = move |progress: &&Progress| progress.end > offset && others.isr.contains(&progress.node);
+            let has_it = move |progress: &&Progress| {
+                (progress.log_start..progress.end).contains(&offset) && others.isr.contains(&progress.node)
+            };
             others.progress.iter().filter(has_it).map(|progress| progress.node)
         })
     }

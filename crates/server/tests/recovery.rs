@@ -208,9 +208,13 @@ impl Driven {
 
     /// A start with a seed of its own makes topics whose ids no earlier start gave.
     fn start_seeded(disk: Arc<dyn Disk>, dirs: &[&str], seed: u64) -> Driven {
+        Self::start_with(disk, config(dirs, &[]), seed)
+    }
+
+    fn start_with(disk: Arc<dyn Disk>, config: NodeConfig, seed: u64) -> Driven {
         let clock = Arc::new(ManualClock::default());
         let environment = Environment { seed, ..environment(disk, &clock) };
-        let mut node = SteppedNode::start(config(dirs, &[]), &environment).expect("the node starts");
+        let mut node = SteppedNode::start(config, &environment).expect("the node starts");
         let connection = node.connect("127.0.0.1:1".parse().expect("an address"));
         Driven { node, connection, clock }
     }

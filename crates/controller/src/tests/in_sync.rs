@@ -9,7 +9,6 @@ use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
-use protocol::messages::broker_registration_request::Feature;
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
@@ -171,20 +170,59 @@ fn r11_replicas_that_left_with_everything_lead_again() {
     assert_eq!(ids(&now.elr), [1]);
     assert_eq!(alter_min_isr(&mut rig, 2, "t", "1"), 0);
     assert!(partition(&rig).elr.is_empty());
+    assert_eq!(partition(&rig).partition_epoch, now.partition_epoch + 1, "as Kafka's nodes count it");
+    assert_eq!(alter_min_isr(&mut rig, 2, "t", "2"), 0);
+    assert_eq!(partition(&rig).partition_epoch, now.partition_epoch + 1, "there was nothing to clear");
+}
+
+#[test]
+fn r11_a_broker_that_was_unregistered_is_not_eligible_when_its_id_returns() {
+    let mut rig = eligible_rig();
+    [3, 2].into_iter().for_each(|node| rig.gone(node));
+    rig.ask(&UnregisterBrokerRequest { broker_id: 2, ..Default::default() });
+    rig.gone(1);
+    restart(&mut rig, 2, -1);
+    let now = partition(&rig);
+    assert_eq!((now.leader, ids(&now.elr)), (NodeId::NONE, vec![1]));
+}
+
+/// It used to be made without a leader, and with no replica that could become one.
+#[test]
+fn no_partition_is_made_on_a_stopping_broker_alone() {
+    let mut rig = rig();
+    rig.ask(&BrokerHeartbeatRequest { want_shut_down: true, ..heartbeat(1, 1, &[]) });
+    let assignments = vec![CreatableReplicaAssignment { broker_ids: vec![1], ..Default::default() }];
+    assert_eq!(rig.create(CreatableTopic { assignments, ..topic("u", -1, -1) }).0, ErrorCode::InvalidReplicaAssignment);
+}
+
+/// Else the leader could believe that a replica which is added again still has the records that its node has deleted.
+#[test]
+fn r07_a_replica_that_is_dropped_ends_the_leaders_epoch() {
+    let mut rig = rig();
+    assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
+    assert_eq!(reassign(&mut rig, Some(vec![2, 3])), ErrorCode::None);
+    let before = partition(&rig).leader_epoch;
+    assert_eq!(reassign(&mut rig, None), ErrorCode::None);
+    assert_eq!(partition(&rig).leader_epoch, LeaderEpoch(before.0 + 1));
+}
+
+#[test]
+fn the_replication_factor_of_a_moving_partition_is_that_of_its_target() {
+    let mut rig = rig();
+    assert_eq!(reassign(&mut rig, Some(vec![1])), ErrorCode::None);
+    assert_eq!(reassign(&mut rig, Some(vec![2, 3])), ErrorCode::None);
+    for (replicas, code) in [(vec![2], ErrorCode::InvalidReplicationFactor), (vec![1, 3], ErrorCode::None)] {
+        let partitions = vec![ReassignablePartition { replicas: Some(replicas), ..Default::default() }];
+        let topics = vec![ReassignableTopic { name: Cow::Borrowed("t"), partitions, ..Default::default() }];
+        let request =
+            AlterPartitionReassignmentsRequest { topics, allow_replication_factor_change: false, ..Default::default() };
+        assert_eq!(rig.ask(&request).responses[0].partitions[0].error_code, code.code());
+    }
 }
 
 /// Another start of a broker, which says in which epoch it last stopped cleanly, and then serves.
 fn restart(rig: &mut Rig, node: i32, previous_broker_epoch: i64) {
-    let levels = [(ELIGIBLE_REPLICAS, 0, 1), ("metadata.version", 7, 33)];
-    let feature = |(name, min_supported_version, max_supported_version): (&'static str, i16, i16)| Feature {
-        name: name.into(),
-        min_supported_version,
-        max_supported_version,
-        ..Feature::default()
-    };
-    let features = levels.map(feature).to_vec();
-    let again =
-        BrokerRegistrationRequest { incarnation_id: Uuid(5), previous_broker_epoch, features, ..registration(node) };
+    let again = BrokerRegistrationRequest { incarnation_id: Uuid(5), previous_broker_epoch, ..registration(node) };
     let decision = rig.controller.register_broker(Monotonic(0), &again, Offset(200)).unwrap();
     let epoch = rig.commit(decision).broker_epoch;
     rig.ask(&heartbeat(node, epoch, &[]));
@@ -309,7 +347,7 @@ fn partitions_move_to_other_brokers_and_stay_when_that_is_cancelled() {
     assert_eq!(reassign(&mut rig, Some(vec![4, 1, 3])), ErrorCode::None);
     assert_eq!(alter(&mut rig, &[(1, 1), (2, 2), (3, 3), (4, 4)], |_| {}), (0, vec![1, 3, 4]));
     let now = partition(&rig);
-    assert_eq!((ids(&now.replicas), now.leader, now.leader_epoch), (vec![4, 1, 3], NodeId(1), LeaderEpoch(1)));
+    assert_eq!((ids(&now.replicas), now.leader, now.leader_epoch), (vec![4, 1, 3], NodeId(1), LeaderEpoch(2)));
     assert!(rig.ask(&ListPartitionReassignmentsRequest { topics: None, ..Default::default() }).topics.is_empty());
 }
 

@@ -1,14 +1,16 @@
 //! Decisions that once differed from Kafka's, as the differential steps found (`crates/server/tests/differential`).
 
 use super::{Rig, registration, topic};
-use base::{ErrorCode, Monotonic, Uuid};
+use base::{ErrorCode, Monotonic, Offset, Uuid};
 use config::Kind;
 use protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use protocol::messages::feature_level_record::FeatureLevelRecord;
 use protocol::messages::incremental_alter_configs_request::{self, IncrementalAlterConfigsRequest};
+use protocol::messages::register_controller_record::RegisterControllerRecord;
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
+use std::borrow::Cow;
 use std::collections::BTreeMap;
 
 const TOPIC: i8 = 2;
@@ -113,7 +115,9 @@ fn every_feature_that_a_broker_lacks_is_named_with_the_command_that_lowers_it() 
         let level = FeatureLevelRecord { name: name.into(), feature_level, ..FeatureLevelRecord::default() };
         rig.controller.apply(&level.into());
     }
-    let refused = rig.controller.register_broker(Monotonic(0), &registration(1), base::Offset(1)).unwrap_err();
+    let mut older = registration(1);
+    older.features.retain(|feature| feature.name == "metadata.version");
+    let refused = rig.controller.register_broker(Monotonic(0), &older, Offset(1)).unwrap_err();
     assert_eq!(refused.code, ErrorCode::UnsupportedVersion);
     for part in [
         "broker 1 does not support what the cluster has finalized: share.version 1, transaction.version 2",
@@ -235,4 +239,43 @@ fn the_metadata_version_goes_down_only_where_no_record_is_lost() {
     assert_eq!(update(30, safe), (0, 1));
     assert_eq!(update(30, safe), (0, 0));
     assert_eq!(update(33, upgrade), (0, 1));
+}
+
+/// The text of the refusal to raise these features together.
+fn refusal_to_raise(rig: &Rig, levels: &[(&'static str, i16)]) -> Option<String> {
+    let key = |(name, level): &(&'static str, i16)| FeatureUpdateKey {
+        feature: Cow::Borrowed(name),
+        max_version_level: *level,
+        upgrade_type: 1,
+        ..FeatureUpdateKey::default()
+    };
+    let request = UpdateFeaturesRequest { feature_updates: levels.iter().map(key).collect(), ..Default::default() };
+    rig.controller.update_features(&request, 2, 1).reply.error_message.map(Cow::into_owned)
+}
+
+/// It used to be raised, and the next fencing made a record that no controller could write.
+#[test]
+fn eligible_replicas_need_a_metadata_version_that_can_write_them() {
+    let mut rig = Rig::new(1);
+    let level =
+        FeatureLevelRecord { name: "metadata.version".into(), feature_level: 21, ..FeatureLevelRecord::default() };
+    rig.controller.apply(&level.into());
+    let eligible = (metadata::ELIGIBLE_REPLICAS, 1);
+    assert!(refusal_to_raise(&rig, &[eligible]).is_some_and(|why| why.contains("4.0-IV1")));
+    assert_eq!(refusal_to_raise(&rig, &[eligible, ("metadata.version", 23)]), None);
+}
+
+/// Such a node could not have registered again.
+#[test]
+fn r48_no_feature_is_raised_beyond_a_registered_broker_or_controller() {
+    let mut rig = Rig::new(1);
+    let mut older = registration(2);
+    older.features.retain(|feature| feature.name != "share.version");
+    let decision = rig.controller.register_broker(Monotonic(0), &older, Offset(2)).unwrap();
+    rig.commit(decision);
+    let refusal = |rig: &Rig, name| refusal_to_raise(rig, &[(name, 1)]).unwrap_or_default();
+    assert!(refusal(&rig, "share.version").contains("Broker 2 only supports versions 0-0"));
+    assert_eq!(refusal(&rig, "group.version"), "");
+    rig.controller.apply(&RegisterControllerRecord { controller_id: 3, ..Default::default() }.into());
+    assert!(refusal(&rig, "group.version").contains("Controller 3 only supports versions 0-0"));
 }

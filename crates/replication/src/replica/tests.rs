@@ -185,6 +185,8 @@ fn a_consumer_is_sent_to_replicas_in_sync_that_have_its_record() {
     assert_eq!(replica.readable_from(Offset(8)).collect::<Vec<_>>(), [NodeId(2)]);
     assert_eq!(replica.readable_from(Offset(9)).count(), 0);
     assert_eq!(replica.lag(), 1);
+    replica.on_start_told(NodeId(2), Offset(5));
+    assert_eq!([4, 5].map(|offset| replica.readable_from(Offset(offset)).count()), [0, 1], "it has deleted more");
 }
 
 #[test]

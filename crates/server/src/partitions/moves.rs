@@ -15,9 +15,11 @@ use super::Partitions;
 use super::partition::{Checkpoints, NotMoved, Partition, REST_BYTES_MAX, append_piece};
 use crate::broker::{Broker, broker_config};
 use crate::node::checkpoint;
+use crate::request::throttle::window;
 use base::{Monotonic, Offset, TopicPartition, Uuid};
 use disks::LogDirHandle;
 use parking_lot::Mutex;
+use quotas::Rate;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::PathBuf;
@@ -31,6 +33,8 @@ const PIECE_BYTES: usize = 1 << 20;
 const PAUSE_MS: i64 = 20;
 /// The controller is asked again when the metadata have not followed within this time.
 const ASSIGN_AGAIN_MS: i64 = 5_000;
+/// The settings of the window over which the rate of all moves is measured begin with this.
+const WINDOW_PREFIX: &str = "alter.log.dirs.replication.";
 /// Log dirs that are remembered for partitions which this node does not have yet.
 const PREFERRED_MAX: usize = 10_000;
 /// The longest name of a folder that file systems take.
@@ -73,6 +77,8 @@ pub(super) struct Moves {
     wanted: Mutex<BTreeMap<Key, Move>>,
     /// The one that went on last: they take turns.
     last: Mutex<Key>,
+    /// Bytes that all moves have copied lately.
+    copied: Mutex<Rate>,
     left: Mutex<Vec<Left>>,
     /// Partitions that are about to be in a log dir, which its checkpoints have to tell of before.
     pub(super) arriving: Mutex<BTreeMap<TopicPartition, (usize, Checkpoints)>>,
@@ -87,6 +93,16 @@ impl Moves {
     /// The log dir that a partition was asked to be in before this node had it.
     pub(super) fn take_preferred(&self, tp: &TopicPartition) -> Option<usize> {
         self.preferred.lock().remove(tp)
+    }
+
+    /// Whether the moves together are above `replica.alter.log.dirs.io.max.bytes.per.second`, as it is set now.
+    fn is_throttled(&self, broker: &Broker, now: Monotonic) -> bool {
+        if self.wanted.lock().is_empty() {
+            return false;
+        }
+        let limit = broker_config(&broker.config, &broker.image(), "replica.alter.log.dirs.io.max.bytes.per.second");
+        let limit = limit.and_then(|limit| limit.parse::<u64>().ok()).unwrap_or(u64::MAX).max(1);
+        !self.copied.lock().excess(now, window(&broker.config, WINDOW_PREFIX), limit as f64).is_zero()
     }
 
     /// The move whose turn it is, with its copy.
@@ -172,6 +188,9 @@ impl Partitions {
     pub(crate) fn go_on_moving(&self, broker: &Broker) -> bool {
         self.take_up_left(broker);
         let now = broker.clock.monotonic();
+        if self.moves.is_throttled(broker, now) {
+            return false;
+        }
         let Some((key, to, copy, asked)) = self.moves.next(now) else { return false };
         let partition = self.get(key.0, key.1);
         let Some(partition) = partition.as_ref().filter(|_| !self.dirs[to].is_offline()).map(Arc::clone) else {
@@ -181,6 +200,12 @@ impl Partitions {
             return true;
         };
         let from = partition.dir();
+        if self.dirs[from].is_offline() {
+            // The copy's folder stays. It keeps a start without the failed log dir from making an empty log.
+            self.moves.end(key, to);
+            self.stays(key, &partition);
+            return true;
+        }
         let turn = Turn { broker, partitions: self, partition, key, to, asked };
         match turn.take(copy) {
             Ok(Some((copy, pause, asked))) => {
@@ -273,9 +298,11 @@ impl Turn<'_> {
                 let folder = copy.folder().path();
                 return Err(DiskError::on("copy to", &folder)(std::io::Error::other(refusal.message)).into());
             }
+            let window = window(&self.broker.config, WINDOW_PREFIX);
+            self.partitions.moves.copied.lock().record(now, window, piece.bytes.len() as f64);
             // A log that is written to is never copied whole: the rest is small enough to be copied while it waits.
-            if piece.bytes.len() >= REST_BYTES_MAX {
-                return Ok(Some((copy, self.pause_ms(piece.bytes.len()), self.asked)));
+            if !piece.is_last || piece.bytes.len() >= REST_BYTES_MAX {
+                return Ok(Some((copy, 0, self.asked)));
             }
         }
         if self.is_assigned() {
@@ -308,14 +335,6 @@ impl Turn<'_> {
         handle.dir.sync_names()?;
         tracing::info!(partition = %tp, to = %handle.dir.path().display(), "the replica moves to another log dir");
         Ok(copy)
-    }
-
-    /// How long to wait after so many bytes (`replica.alter.log.dirs.io.max.bytes.per.second`).
-    fn pause_ms(&self, bytes: usize) -> i64 {
-        let name = "replica.alter.log.dirs.io.max.bytes.per.second";
-        let rate = broker_config(&self.broker.config, &self.broker.image(), name);
-        let rate = rate.and_then(|rate| rate.parse::<u64>().ok()).unwrap_or(u64::MAX).max(1);
-        i64::try_from(bytes as u64 * 1_000 / rate).unwrap_or(i64::MAX)
     }
 
     fn directory(&self, at: usize) -> Option<Uuid> {

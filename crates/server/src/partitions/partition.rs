@@ -166,9 +166,10 @@ impl State {
         self.readers.extract_if(.., is_follower).map(|(signal, _)| signal).collect()
     }
 
-    /// Those whom a moved high watermark wakes.
+    /// Tells the log of a moved high watermark. Returns those whom that wakes.
     fn woken(&mut self) -> Vec<Arc<Signal>> {
         let reached = self.replica.high_watermark();
+        self.log.on_high_watermark(reached);
         let mut woken = self.waiting_for(Event::Visible);
         let readers = woken.len();
         self.commits.retain(|(awaited, signal)| {
@@ -189,7 +190,6 @@ impl State {
         if now <= before {
             return Moved::default();
         }
-        self.log.on_high_watermark(now);
         Moved { woken: self.woken(), observer: self.observer.clone().map(|observer| (observer, now)) }
     }
 

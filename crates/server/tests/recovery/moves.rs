@@ -1,13 +1,17 @@
 //! Replicas that move between the log dirs of a node, and crashes at every moment of that.
 
-use super::{Driven, format};
+use super::{Driven, config, directory_id, format};
+use base::{NodeId, Uuid};
 use protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
+use protocol::messages::incremental_alter_configs_request::{
+    AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
+};
 use std::path::Path;
 use std::sync::Arc;
-use storage::{Disk, FaultyMemDisk};
+use storage::{Disk, DiskFault, FaultyMemDisk};
 
 const DIRS: [&str; 2] = ["/d1", "/d2"];
 
@@ -138,4 +142,59 @@ async fn a_power_cut_at_any_moment_of_a_move_loses_nothing() {
     // Else replies are kept waiting when one poll of the test has gone on for long.
     let cuts = tokio::task::unconstrained(async { (0..).take_while(|at| cut_at(*at)).count() }).await;
     assert!(cuts > 50, "a move takes more operations of the disk than {cuts}");
+}
+
+/// A partition in `/d2` that has many small segments. The metadata log is in `/d1`.
+fn with_many_segments(disk: &FaultyMemDisk) -> Driven {
+    format(disk, &DIRS);
+    let small = [("log.index.interval.bytes", "50"), ("log.index.size.max.bytes", "32")];
+    let mut driven = Driven::start_with(Arc::new(disk.clone()), config(&DIRS, &small), 5);
+    driven.create("t", 1);
+    assert_eq!(ask_to_move(&mut driven, "/d2"), 0);
+    (0..20).for_each(|_| turn(&mut driven));
+    driven.wait(61_000);
+    assert_eq!(folders(disk), ["/d2/t-0"]);
+    (0..40).for_each(|_| assert_eq!(driven.produce("t", 1, -1), [0]));
+    driven
+}
+
+/// The log dir that the metadata have for the replica.
+fn assigned(driven: &Driven) -> Uuid {
+    let image = driven.node.metadata();
+    image.topics().by_name("t").and_then(|topic| topic.partition(0)).expect("it is there").directory_of(NodeId(1))
+}
+
+/// While the metadata name the new log dir, the controller takes a failure of the old one for harmless.
+#[tokio::test]
+async fn the_metadata_name_the_new_log_dir_only_when_the_copy_is_complete_and_the_old_one_if_that_fails() {
+    let disk = FaultyMemDisk::new(1);
+    let mut driven = with_many_segments(&disk);
+    assert_eq!(ask_to_move(&mut driven, "/d1"), 0);
+    let turns = (0..100).take_while(|_| {
+        turn(&mut driven);
+        assigned(&driven) == directory_id(1)
+    });
+    assert!((5..100).contains(&turns.count()), "a turn copies one segment");
+    disk.inject(DiskFault::Write, 0);
+    assert_ne!(driven.produce("t", 1, -1), [0]);
+    disk.clear_faults();
+    (0..10).for_each(|_| turn(&mut driven));
+    assert_eq!(assigned(&driven), directory_id(1));
+}
+
+#[tokio::test]
+async fn a_throttled_move_goes_on_when_the_throttle_is_lifted() {
+    let disk = FaultyMemDisk::new(1);
+    let mut driven = with_many_segments(&disk);
+    for (rate, log_dir) in [("1", 1), ("1000000000", 0)] {
+        let name = "replica.alter.log.dirs.io.max.bytes.per.second".into();
+        let configs = vec![AlterableConfig { name, value: Some(rate.into()), ..Default::default() }];
+        let broker =
+            AlterConfigsResource { resource_type: 4, resource_name: "1".into(), configs, ..Default::default() };
+        let request = IncrementalAlterConfigsRequest { resources: vec![broker], ..Default::default() };
+        assert_eq!(driven.ask(1, &request, |response| response.responses[0].error_code), 0);
+        assert_eq!(ask_to_move(&mut driven, "/d1"), 0);
+        (0..100).for_each(|_| turn(&mut driven));
+        assert_eq!(assigned(&driven), directory_id(log_dir), "at {rate} bytes a second");
+    }
 }

@@ -19,7 +19,7 @@ mod respond;
 mod tiered;
 
 pub(crate) use followers::FollowerFetches;
-use plan::{Plan, Target};
+use plan::{Place, Plan, Target};
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
@@ -141,8 +141,8 @@ fn read_one(
     if waits.is_some() {
         throttle.count(Side::Leader, now, read.len());
     }
-    if let Some(rack) = &plan.rack
-        && let Some(nearer) = nearer(broker, partition, rack, target.offset)
+    if let Some(place) = &plan.place
+        && let Some(nearer) = nearer(broker, partition, place, target.offset)
     {
         return Ok(ReadOutcome { slice: None, nearer: Some(nearer), ..read });
     }
@@ -157,11 +157,9 @@ fn read_one(
 }
 
 /// The replica in the consumer's rack that it should read from; `None` when this one is as near as any.
-fn nearer(broker: &Broker, partition: &Partition, rack: &str, offset: Offset) -> Option<NodeId> {
+fn nearer(broker: &Broker, partition: &Partition, place: &Place, offset: Offset) -> Option<NodeId> {
     let image = broker.quorum.borrowed_image();
-    let is_there = |node: &NodeId| {
-        image.broker(*node).is_some_and(|other| !other.is_fenced() && other.record.rack.as_deref() == Some(rack))
-    };
+    let is_there = |node: &NodeId| image.broker(*node).is_some_and(|other| place.has(other));
     if is_there(&broker.node_id) {
         return None;
     }

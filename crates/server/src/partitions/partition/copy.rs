@@ -73,13 +73,7 @@ impl Partition {
         }
         let end = state.log.log_end();
         state.replica.on_appended(end);
-        let woken = if state.replica.on_answered(high_watermark) {
-            let now = state.replica.high_watermark();
-            state.log.on_high_watermark(now);
-            state.woken()
-        } else {
-            Vec::new()
-        };
+        let woken = if state.replica.on_answered(high_watermark) { state.woken() } else { Vec::new() };
         // Records that the leader has deleted go here too.
         let start = log_start.min(state.replica.high_watermark());
         state.wanted_start = state.wanted_start.max(start);

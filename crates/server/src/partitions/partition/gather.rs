@@ -1,5 +1,6 @@
 //! A leader's holds: see [`Gathering`]. While one lasts the partition does not join the committer's queue, and
-//! followers get nothing above the high watermark. The committer's reminder ends every hold at its time.
+//! followers get nothing above the high watermark. The committer's reminder ends a hold at its time. If the committer
+//! is busy with a slow sync, the next fetch of a follower does.
 
 use super::{Partition, Queued, Signal, State, wake};
 use base::Monotonic;
@@ -58,7 +59,7 @@ impl Partition {
         wake(followers);
     }
 
-    fn now(&self) -> Monotonic {
+    pub(super) fn now(&self) -> Monotonic {
         self.home.load().committer.now()
     }
 }

@@ -19,6 +19,8 @@ pub(crate) struct Piece {
     /// Where the first one begins, and the last one ends.
     pub(crate) from: Offset,
     pub(crate) to: Offset,
+    /// No committed record follows. A piece can be small without that: it ends with its segment.
+    pub(crate) is_last: bool,
 }
 
 /// Why a partition was not moved.
@@ -61,7 +63,7 @@ impl Partition {
         let upper = state.replica.high_watermark();
         let slice = state.log.read(at, upper.max(at), bytes_max, true).map_err(super::read::read_refusal)?;
         let bytes = state.log.read_slice(&slice).map_err(|error| offline(&error))?;
-        let piece = whole(bytes, at);
+        let piece = whole(bytes, at, upper);
         state.copied_to = Some(Box::new(piece.to));
         Ok(piece)
     }
@@ -129,11 +131,13 @@ pub(crate) fn append_piece(copy: &mut Log, now: Timestamp, piece: &Piece) -> Res
     append_batches(copy, now, &piece.bytes).map_err(append_refusal)
 }
 
-/// The whole batches of what was read from `at` on.
-fn whole(mut bytes: Vec<u8>, at: Offset) -> Piece {
+/// The whole batches of what was read from `at` on, of a log that is committed up to `upper`.
+fn whole(mut bytes: Vec<u8>, at: Offset, upper: Offset) -> Piece {
     bytes.truncate(whole_len(&bytes));
     let mut batches = Batches::new(&bytes).map_while(Result::ok);
-    let Some(first) = batches.next().map(|batch| batch.header) else { return Piece { bytes, from: at, to: at } };
+    let Some(first) = batches.next().map(|batch| batch.header) else {
+        return Piece { bytes, from: at, to: at, is_last: true };
+    };
     let last = batches.last().map_or(first, |batch| batch.header);
-    Piece { from: first.base_offset, to: last.next_offset(), bytes }
+    Piece { from: first.base_offset, to: last.next_offset(), is_last: last.next_offset() >= upper, bytes }
 }

@@ -251,9 +251,10 @@ impl Partition {
             return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, why));
         }
         let diverging = if request.last_fetched_epoch.0 >= 0 { diverging(&state, request)? } else { None };
-        // R06: a follower whose log parts from this one has not what it asks for the next of.
+        // R06: the offset shows a follower's progress only if its log is a prefix of this one.
+        let is_prefix = diverging.is_none() && request.offset <= state.log.log_end();
         let waited = state.commits.len();
-        let moved = match request.follower.filter(|_| diverging.is_none()) {
+        let moved = match request.follower.filter(|_| is_prefix) {
             Some(follower) => state.fetched_by(follower, request.offset),
             None => Moved::default(),
         };
@@ -281,6 +282,9 @@ impl Partition {
         let read = if diverging.is_some() || is_held { Ok(()) } else { state.read_into(request, &mut outcome) };
         drop(state);
         moved.tell();
+        if is_held {
+            self.end_gathering(self.now());
+        }
         read.map(|()| outcome)
     }
 

@@ -37,6 +37,12 @@ pub(crate) fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index:
     partition
 }
 
+fn use_page_cache(partition: &Arc<Partition>) {
+    let own = BTreeMap::from([("durability".to_owned(), "pagecache".to_owned())]);
+    let topic = Arc::new(TopicConfig::resolve(&|_| None, &own).unwrap());
+    partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
+}
+
 /// The controller elects a leader in an epoch, of so many replicas, so many of them in sync.
 fn elect(partition: &Arc<Partition>, leader: i32, epoch: i32, (replicas, isr): (i32, i32)) {
     let decision = Decision {
@@ -501,4 +507,24 @@ fn a_follower_that_is_elected_commits_what_it_has_just_copied() {
     elect(&partition, 1, 2, (1, 1));
     assert!(round(&disk, &committer));
     assert_eq!(partition.high_watermark(), Offset(1));
+}
+
+/// There the append itself moves the high watermark. Each transaction used to be remembered until a restart.
+#[test]
+fn a_single_pagecache_replica_forgets_transactions_that_have_ended() {
+    let disk = FaultyMemDisk::new(1);
+    disk.create_dir(Path::new("/d")).unwrap();
+    let partition = partition(&disk, &Arc::new(Committer::new(Arc::new(ManualClock::default()))), 0);
+    use_page_cache(&partition);
+    let transaction @ (producer_id, producer_epoch) = (base::ProducerId(7), base::ProducerEpoch(0));
+    let options =
+        BatchOptions { producer_id, producer_epoch, base_sequence: 0, transactional: true, ..Default::default() };
+    let mut builder = BatchBuilder::new(options);
+    builder.append(&NewRecord::default());
+    partition.append_internal(&builder.build(), Timestamp(0)).unwrap();
+    let remembered = || partition.lock().log.producers().first_unstable(Offset::ZERO);
+    assert_eq!(remembered(), Some(Offset::ZERO));
+    let end = rsm::TransactionEnd { transaction, outcome: rsm::Outcome::Commit, coordinator_epoch: 0 };
+    partition.append_marker(end, false, Timestamp(0)).unwrap();
+    assert_eq!(remembered(), None);
 }

@@ -5,6 +5,7 @@ use crate::partitions::partition::{Isolation, Partition};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use base::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, Refusal};
+use metadata::BrokerRegistration;
 use protocol::messages::fetch_request::FetchRequest;
 use replication::{FetchKind, Follower, PartitionKey, PartitionRequest, SessionRequest, SessionTopic};
 use std::sync::Arc;
@@ -14,6 +15,21 @@ const READ_COMMITTED: i8 = 1;
 const CONSUMER: i32 = -1;
 /// The first version whose consumers may be sent to a follower.
 const RACKS_SINCE: i16 = 11;
+
+/// A consumer's rack, and the listener that it uses.
+pub(super) struct Place {
+    rack: String,
+    listener: String,
+}
+
+impl Place {
+    /// Whether the broker serves in this rack, at an address that the consumer is told of.
+    pub(super) fn has(&self, broker: &BrokerRegistration) -> bool {
+        !broker.is_fenced()
+            && broker.record.rack.as_deref() == Some(&self.rack)
+            && broker.endpoint(&self.listener).is_some()
+    }
+}
 
 /// One partition of the plan.
 pub(super) struct Target {
@@ -51,8 +67,8 @@ pub(super) struct Plan {
     pub(super) follower: Option<Follower>,
     /// Whether a consumer reads, and not a follower or a tool that only looks.
     pub(super) is_consumer: bool,
-    /// The consumer's rack, where one of its own is to be read from instead of the leader's (KIP-392).
-    pub(super) rack: Option<String>,
+    /// Where the consumer is, if it is to read from a replica in its own rack (KIP-392).
+    pub(super) place: Option<Place>,
     /// Only the leader may answer.
     pub(super) from_leader: bool,
 }
@@ -96,9 +112,9 @@ impl Plan {
             },
             follower,
             is_consumer: replica == CONSUMER,
-            rack: Some(&*request.rack_id)
+            place: Some(&*request.rack_id)
                 .filter(|rack| follower.is_none() && !rack.is_empty() && broker.config.reads_by_rack)
-                .map(str::to_owned),
+                .map(|rack| Place { rack: rack.to_owned(), listener: caller.listener().to_owned() }),
             from_leader: follower.is_some() || version < RACKS_SINCE,
         })
     }
@@ -191,5 +207,24 @@ fn target(broker: &Broker, allowed: Result<(), Refusal>, key: PartitionKey, aske
         // Any negative epoch is none, here and not in ListOffsets.
         current_leader_epoch: LeaderEpoch(asked.current_leader_epoch.max(-1)),
         last_fetched_epoch: LeaderEpoch(asked.last_fetched_epoch),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Place;
+    use base::NodeId;
+    use metadata::{Changes, MetadataImage};
+    use protocol::messages::register_broker_record::{BrokerEndpoint, RegisterBrokerRecord};
+
+    #[test]
+    fn a_consumer_is_not_sent_to_a_broker_that_lacks_its_listener() {
+        let end_points = vec![BrokerEndpoint { name: "INSIDE".into(), ..Default::default() }];
+        let record = RegisterBrokerRecord { rack: Some("a".into()), fenced: false, end_points, ..Default::default() };
+        let mut image = MetadataImage::default();
+        image.apply(&record.into(), &mut Changes::default());
+        let broker = image.broker(NodeId(0)).unwrap();
+        let has = |(rack, listener): (&str, &str)| Place { rack: rack.into(), listener: listener.into() }.has(broker);
+        assert_eq!([("a", "INSIDE"), ("b", "INSIDE"), ("a", "OUTSIDE")].map(has), [true, false, false]);
     }
 }

@@ -1,8 +1,8 @@
 //! A leader that gathers the requests of a producer with several in flight.
 
 use super::*;
-use crate::partitions::partition::{Isolation, ReadRequest};
-use base::{BrokerEpoch, Clock};
+use crate::partitions::partition::{Isolation, ReadOutcome, ReadRequest};
+use base::{BrokerEpoch, Clock, Refusal};
 use replication::Follower;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
@@ -31,12 +31,6 @@ impl Pair {
         pair
     }
 
-    fn use_page_cache(&self) {
-        let own = BTreeMap::from([("durability".to_owned(), "pagecache".to_owned())]);
-        let topic = Arc::new(TopicConfig::resolve(&|_| None, &own).unwrap());
-        self.partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
-    }
-
     fn produce(&self) {
         self.produce_with(Signal::default());
     }
@@ -54,8 +48,12 @@ impl Pair {
 
     /// Whether the follower gets records from `offset` on.
     fn fetch(&self, offset: i64) -> bool {
+        self.read(offset).unwrap().slice.is_some()
+    }
+
+    fn read(&self, offset: i64) -> Result<ReadOutcome, Refusal> {
         let follower = Follower { node: NodeId(2), broker_epoch: BrokerEpoch(1) };
-        let read = self.partition.read(&ReadRequest {
+        self.partition.read(&ReadRequest {
             offset: Offset(offset),
             bytes_max: 1 << 20,
             at_least_one: true,
@@ -64,8 +62,7 @@ impl Pair {
             last_fetched_epoch: LeaderEpoch::NONE,
             follower: Some((follower, self.clock.monotonic(), Offset::ZERO)),
             from_leader: true,
-        });
-        read.unwrap().slice.is_some()
+        })
     }
 
     /// Lets the follower wait for records, and counts how often it is woken.
@@ -110,14 +107,14 @@ fn buffered_records_are_written_before_pagecache_confirms_them() {
     (0..2).for_each(|_| pair.produce());
     let written = || pair.disk.file_len(Path::new("/d/t-0/00000000000000000000.log")).unwrap();
     assert!(written() < pair.partition.size_bytes());
-    pair.use_page_cache();
+    use_page_cache(&pair.partition);
     assert_eq!(written(), pair.partition.size_bytes());
 }
 
 #[test]
 fn a_follower_gets_a_producers_requests_together_under_pagecache_too() {
     let pair = Pair::gathering();
-    pair.use_page_cache();
+    use_page_cache(&pair.partition);
     (0..3).for_each(|_| pair.produce());
     pair.clock.advance(1);
     assert!(!pair.fetch(9));
@@ -126,6 +123,27 @@ fn a_follower_gets_a_producers_requests_together_under_pagecache_too() {
     pair.clock.advance(2);
     pair.round();
     assert!(pair.fetch(9), "the committer ends the hold, though it has nothing to sync");
+}
+
+/// The committer may be in a sync that hangs. The followers must not fall out of the ISR for that.
+#[test]
+fn a_followers_fetch_ends_a_hold_whose_time_is_over() {
+    let pair = Pair::gathering();
+    let woken = pair.wait();
+    pair.produce();
+    pair.clock.advance(2);
+    pair.fetch(6);
+    assert!(woken.load(Ordering::Relaxed) == 1 && pair.fetch(6));
+}
+
+/// After an unclean election an emptied follower may start beyond the leader's end, and names no epoch to compare.
+#[test]
+fn r06_a_fetch_beyond_the_logs_end_is_no_progress() {
+    let pair = Pair::gathering();
+    (0..3).for_each(|_| pair.produce());
+    assert!(pair.round());
+    assert_eq!(pair.read(1_000).unwrap_err().code, ErrorCode::OffsetOutOfRange);
+    assert_eq!(pair.partition.high_watermark(), Offset(6));
 }
 
 /// Told first, the oldest request woke its connection while the others were not ready: three sends a round, not one.
