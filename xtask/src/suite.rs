@@ -48,13 +48,12 @@ pub(crate) fn build(steps: &Steps<'_>) -> Result<(), String> {
 
 /// Builds the node and runs every test, on two sides that take about equally long. One has `checks` and the crates'
 /// own tests. The other builds the node, and has it driven by clients, which is mostly waiting, and then by the
-/// simulator and the crash rig. An error of `checks` ends only their side.
+/// crash rig, beside which the simulator runs. An error of `checks` ends only their side.
 pub(crate) fn all(steps: &Steps<'_>, checks: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
     let driven = || match steps.beside(|| build(steps), || fetch_peers(steps)).0 {
         Ok(()) => {
             drive_together(steps);
-            optimised(steps, "sim and fuzz", "*", &[]);
-            drive(steps, "crash", &[]);
+            steps.beside(|| optimised(steps, "sim and fuzz", "*", &[]), || drive(steps, "crash", &[]));
         }
         Err(why) => steps.fail(&why),
     };
@@ -69,19 +68,19 @@ fn fetch_peers(steps: &Steps<'_>) -> Result<(), String> {
 
 /// The tests of all crates, but for those of [`optimised`].
 fn workspace(steps: &Steps<'_>) {
-    cargo_test(steps, "workspace", &["--workspace", "--exclude", "sim", "--exclude", "fuzz"], &[]);
+    cargo_test(steps, "workspace", &["cargo", "test", "--workspace", "--exclude", "sim", "--exclude", "fuzz"], &[]);
 }
 
 /// The tests of `sim` and `fuzz`, which would run for minutes unless they are optimised: `files` is one of their
-/// files or `*`, and `names` are parts of the names of tests.
+/// files or `*`, and `names` are parts of the names of tests. They have no deadlines, so they get a low priority.
 fn optimised(steps: &Steps<'_>, step: &str, files: &str, names: &[&str]) {
     let chosen = ["--profile", PROFILE, "--package", "sim", "--package", "fuzz", "--test", files];
-    cargo_test(steps, step, &[&chosen[..], &PACKAGES].concat(), names);
+    cargo_test(steps, step, &[&["nice", "-n", "10", "cargo", "test"], &chosen[..], &PACKAGES].concat(), names);
 }
 
-/// Compiles what `cargo test` with `args` runs, and then runs it.
-fn cargo_test(steps: &Steps<'_>, name: &str, args: &[&str], names: &[&str]) {
-    let command = [&["env", PROPERTIES_BEGIN_AT, "cargo", "test"], args].concat();
+/// Compiles what `command`, a call of `cargo test`, runs, and then runs it.
+fn cargo_test(steps: &Steps<'_>, name: &str, command: &[&str], names: &[&str]) {
+    let command = [&["env", PROPERTIES_BEGIN_AT], command].concat();
     match steps.run_patiently(&format!("{name}, compiling"), &[&command[..], &["--no-run"]].concat()) {
         Ok(()) => steps.test(name, &[&command[..], &["--no-fail-fast", "--"], names].concat()),
         Err(why) => steps.fail(&why),

@@ -92,18 +92,26 @@ def pure(address, group, topic, seek, options):
     uncommitted = {}
     # The client takes no questions in its callbacks.
     to_seek = []
+    # Partitions that it has had. It may go on there at its own old position: findings/rejoin-reads-again.sh.
+    had = set()
 
     class Listener(ConsumerRebalanceListener):
         def on_partitions_assigned(self, assigned):
             for one in assigned:
                 say("assigned", one.partition)
-            if seek is not None:
-                to_seek.extend(assigned)
+            to_seek[:] = assigned if seek is not None or had.intersection(assigned) else []
+            had.update(assigned)
 
         def on_partitions_revoked(self, revoked):
+            to_seek.clear()
             for one in revoked:
                 uncommitted.pop(one.partition, None)
                 say("revoked", one.partition)
+
+    def find_positions():
+        if seek is None:
+            return {one: consumer.committed(one) or 0 for one in to_seek}
+        return {one: found.offset for one, found in consumer.offsets_for_times({one: seek for one in to_seek}).items()}
 
     consumer = None
     while consumer is None:
@@ -117,15 +125,15 @@ def pure(address, group, topic, seek, options):
     while not stopping:
         try:
             polled = consumer.poll(timeout_ms=50)
+            positions = find_positions() if to_seek else {}
         except KafkaError as problem:
             # Of a broker that is away for a moment: the client says so and leaves it to its user to go on.
             say("refused", problem)
             continue
-        if to_seek:
-            for one, found in consumer.offsets_for_times({one: seek for one in to_seek}).items():
-                consumer.seek(one, found.offset)
-            to_seek.clear()
-            continue
+        for one, offset in positions.items():
+            consumer.seek(one, offset)
+            polled.pop(one, None)
+        to_seek.clear()
         read = ranges((where.partition, one.offset) for where, some in polled.items() for one in some)
         for partition, (first, end) in read.items():
             say("read", partition, first, end)
