@@ -17,6 +17,10 @@ pub(crate) const PROFILE: &str = "driven";
 const PACKAGES: [&str; 8] =
     ["--package", "cli", "--package", "conformance", "--package", "crash", "--package", "bench"];
 
+/// This scenario runs one of the crates' own tests, so it comes after them. Any earlier, it would spend its deadline
+/// waiting for the compiler.
+const AFTER_WORKSPACE: &str = "every_api_and_version_answers_as_kafka_does";
+
 /// Runs the tests that `args` name (none: all): `workspace`, or one of `sim`, `fuzz`, `conformance` and `crash`, each
 /// with parts of the names of its tests.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
@@ -50,14 +54,19 @@ pub(crate) fn build(steps: &Steps<'_>) -> Result<(), String> {
 /// own tests. The other builds the node, and has it driven by clients, which is mostly waiting, and then by the
 /// crash rig, beside which the simulator runs. An error of `checks` ends only their side.
 pub(crate) fn all(steps: &Steps<'_>, checks: impl FnOnce() -> Result<(), String>) -> Result<(), String> {
-    let driven = || match steps.beside(|| build(steps), || fetch_peers(steps)).0 {
-        Ok(()) => {
+    let driven = || {
+        steps.beside(|| build(steps), || fetch_peers(steps)).0.map(|()| {
             drive_together(steps);
             steps.beside(|| optimised(steps, "sim and fuzz", "*", &[]), || drive(steps, "crash", &[]));
-        }
-        Err(why) => steps.fail(&why),
+        })
     };
-    steps.beside(driven, || checks().map(|()| workspace(steps))).1
+    let (built, checked) = steps.beside(driven, || checks().map(|()| workspace(steps)));
+    match built {
+        Ok(()) if checked.is_ok() => drive_as(steps, "clients 3", "conformance", &[AFTER_WORKSPACE]),
+        Ok(()) => {}
+        Err(why) => steps.fail(&why),
+    }
+    checked
 }
 
 /// Fetches the clients before the rigs want them. Whatever cannot be had is told of by the tests that miss it.
@@ -99,7 +108,7 @@ fn drive_together(steps: &Steps<'_>) {
         return steps.fail(&format!("{}: {error}", folder.display()));
     }
     let shared = folder.display().to_string();
-    let half = |name| drive_as(steps, name, "conformance", &["--share", &shared]);
+    let half = |name| drive_as(steps, name, "conformance", &["--share", &shared, "--skip", AFTER_WORKSPACE]);
     steps.beside(|| half("clients 1"), || half("clients 2"));
     if let Err(error) = std::fs::remove_dir_all(&folder) {
         steps.fail(&format!("{}: {error}", folder.display()));

@@ -1,9 +1,9 @@
 //! The conformance rig: real processes and real clients against a real node, from the outside only.
 //!
-//! `cargo run -p conformance -- [--list] [--share FOLDER] [NAME..]` runs the scenarios whose names contain one of the
-//! words (none: all). They run one after the other, each with its own node and data folder, and their results are
-//! printed in the form of cargo's test runner. Processes that are given the same `--share` run each scenario once
-//! between them.
+//! `cargo run -p conformance -- [--list] [--share FOLDER] [--skip NAME] [NAME..]` runs the scenarios whose names
+//! contain one of the words (none: all). They run one after the other, each with its own node and data folder, and
+//! their results are printed in the form of cargo's test runner. Processes that are given the same `--share` run each
+//! scenario once between them.
 //!
 //! The rig shares no code with the node. `--diff PAGE [--only clients|requests]` compares with Apache Kafka and writes
 //! the differences to the page (`cargo xtask diff`). Environment: see `tests/conformance/README.md`.

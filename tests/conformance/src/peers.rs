@@ -14,6 +14,9 @@ use std::time::Duration;
 const FETCH_DEADLINE: Duration = Duration::from_secs(900);
 /// A JVM that runs for seconds ends before its optimising compiler has paid for itself.
 const FIRST_TIER: &str = "-XX:TieredStopAtLevel=1";
+/// Go builds without debug information and inlining, which take much of the time. A build with other flags would
+/// compile Go's standard library and the clients again.
+pub const GO_FLAGS: [&str; 2] = ["-gcflags=all=-dwarf=false -l", "-ldflags=-s -w"];
 
 /// Where the manifests and scripts are.
 pub fn manifests() -> PathBuf {
@@ -262,8 +265,7 @@ pub fn go(name: &str) -> Result<PathBuf, Fault> {
         let mut fetch = Command::new("go");
         or_skip(run(fetch.args(["mod", "download"]).current_dir(&source), FETCH_DEADLINE), "the Go clients")?;
         let mut build = Command::new("go");
-        // Without debug information and inlining, which take much of the time.
-        build.args(["build", "-gcflags=all=-dwarf=false -l", "-ldflags=-s -w"]);
+        build.arg("build").args(GO_FLAGS);
         build.args(["-mod=readonly", "-o"]).arg(folder).arg("./...").current_dir(&source);
         run(&mut build, FETCH_DEADLINE).map(|_| ())
     })?;

@@ -21,8 +21,14 @@ struct Tally {
     failed: Vec<&'static str>,
 }
 
-/// The scenarios whose names contain one of the words; without words all.
+/// The scenarios whose names contain one of the words; without words all. A leading `--skip NAME` leaves out the
+/// scenario of that name.
 pub fn chosen<S: Copy>(all: &[(&'static str, S)], words: &[String]) -> Vec<(&'static str, S)> {
+    if let [flag, skipped, words @ ..] = words
+        && flag == "--skip"
+    {
+        return chosen(all, words).into_iter().filter(|(name, _)| name != skipped).collect();
+    }
     let is_chosen = |name: &str| words.is_empty() || words.iter().any(|word| name.contains(word.as_str()));
     all.iter().filter(|(name, _)| is_chosen(name)).copied().collect()
 }
@@ -118,5 +124,7 @@ mod tests {
         assert_eq!(of(&[]), all);
         assert_eq!(of(&["kill_9", "zstd"]), [all[0], all[2]]);
         assert_eq!(of(&["none"]), []);
+        assert_eq!(of(&["--skip", "codec_gzip"]), [all[0], all[2]]);
+        assert_eq!(of(&["--skip", "codec_gzip", "codec"]), [all[2]]);
     }
 }

@@ -54,7 +54,6 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("rig_answers_are_whole_while_clients_log", rig::whole_answers),
     ("rig_finds_and_ends_what_is_left_behind", rig::left_behind),
     ("rig_ends_a_scenario_that_hangs", rig::hang),
-    // The longest comes early: two processes take one after the other, and the last one runs alone.
     ("every_api_and_version_answers_as_kafka_does", differential::every_api),
     ("codec_none_every_client_reads_every_client", codecs::none),
     ("codec_gzip_every_client_reads_every_client", codecs::gzip),

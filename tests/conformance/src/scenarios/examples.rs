@@ -9,7 +9,7 @@ use conformance::rig::Scene;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-/// Makes the topics and groups that examples name, again before each: the one before may have deleted them.
+/// Makes the topics and groups that examples name, again after each example that may have deleted them.
 const THERE: [&str; 10] = [
     "thalweg topic create rides orders load copy users test-1 -p 2 --if-not-exists",
     "thalweg config set --topic rides retention.ms=-1 --unset retention.bytes",
@@ -95,9 +95,13 @@ pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
     let (of_nodes, of_clients): (Vec<String>, Vec<String>) = examples.into_iter().partition(|line| serves(line));
     let (of_files, of_clients): (Vec<String>, Vec<String>) = of_clients.into_iter().partition(|line| is_of_files(line));
     let seed = THERE.join(" && ");
+    let mut is_ready = false;
     for example in &of_clients {
-        shell.text(&seed).during(format!("making ready for `{example}`"))?;
+        if !is_ready {
+            shell.text(&seed).during(format!("making ready for `{example}`"))?;
+        }
         try_one(&shell, example)?;
+        is_ready = leaves_data_alone(example);
     }
     write_configuration(scene, &shell)?;
     for example in of_files.iter().filter(|line| line.contains("server.properties")) {
@@ -110,6 +114,12 @@ pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
         try_one(&shell, example)?;
     }
     of_nodes.iter().try_for_each(|example| try_node(scene, &shell, example))
+}
+
+/// Whether an example surely leaves all that [`THERE`] makes.
+fn leaves_data_alone(example: &str) -> bool {
+    const WORDS: [&str; 8] = ["list", "describe", "get", "cluster", "token", "user", "acl", "security"];
+    example.split(' ').skip(1).take(2).any(|word| WORDS.contains(&word))
 }
 
 /// Whether an example goes on until it is told to end.

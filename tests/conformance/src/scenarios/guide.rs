@@ -179,7 +179,7 @@ impl Reader<'_> {
                 }
                 let file = self.write("rides.go", &text)?;
                 let mut command = Command::new("go");
-                command.args(["run", "-mod=mod"]).arg(file);
+                command.args(["run", "-mod=mod"]).args(peers::GO_FLAGS).arg(file);
                 Ok(command)
             }),
             "js" => self.say_lagos(kind, peers::node_script("zstd.mjs"), |zstd| {
