@@ -23,6 +23,7 @@ use crate::broker::Broker;
 use crate::node::lifecycle::HEARTBEAT_VERSION;
 use crate::node::metrics_http::Observed;
 use crate::request::audit::Decision;
+use crate::request::living;
 use crate::request::schemas::RecordSchemas;
 use base::{NodeId, Refusal};
 use build::{Built, build};
@@ -290,7 +291,8 @@ impl Node {
     /// The first disk error; the next start then recovers.
     pub fn shutdown(mut self) -> Result<(), StartError> {
         let is_alone = self.broker.quorum.is_alone();
-        if !is_alone && self.broker.config.value("controlled.shutdown.enable") == Some("true") {
+        let has_others = !is_alone || living::has_others(&self.broker);
+        if has_others && self.broker.config.value("controlled.shutdown.enable") == Some("true") {
             self.hand_over();
         }
         self.broker.ready.store(false, Ordering::Release);
@@ -320,7 +322,7 @@ impl Node {
         if is_serving && broker.config.roles.broker {
             waits(&|| broker.stage.load(Ordering::Acquire) == stage::FREE);
         }
-        if broker.quorum.is_active() {
+        if has_successor(broker) {
             broker.quorum.resign();
             waits(&|| broker.quorum.status().leader != NodeId::NONE);
         }
@@ -380,6 +382,11 @@ impl Drop for Node {
         // A start that failed half-way has committers without a thread.
         self.broker.log_dirs.iter().for_each(LogDirHandle::abandon);
     }
+}
+
+/// Whether this node leads the quorum, and another voter could.
+fn has_successor(broker: &Broker) -> bool {
+    broker.quorum.is_active() && !broker.quorum.is_alone()
 }
 
 /// Why a node cannot go on, if so.

@@ -291,3 +291,22 @@ async fn fetch_at_3(client: &Client, topic_id: Uuid, version: i16) -> Told {
     let leader = (answer.current_leader.leader_id, answer.current_leader.leader_epoch);
     Told { code: answer.error_code, leader, endpoints: endpoints.collect() }
 }
+
+/// No controller is left afterwards, so the partitions would stand still until the node is back.
+#[tokio::test]
+async fn a_broker_that_is_the_only_controller_hands_over_before_it_stops() {
+    let (mut cluster, admin, producer) = begin("only-voter-stops", &[LONG_SESSION]).await;
+    make(&admin, "led", &[1, 2, 3], &[]).await;
+    make(&admin, "followed", &[3, 1, 2], &[]).await;
+    produce(&producer, "led", 0..3).await;
+    produce(&producer, "followed", 0..3).await;
+    cluster.stop(1).await;
+    for (topic, leader) in [("led", 2), ("followed", 3)] {
+        let partition = admin.describe_topic(topic).await.expect("the others know it").partitions.remove(0);
+        assert_eq!((partition.leader, partition.isr.len()), (leader, 2), "{topic}");
+        produce(&producer, topic, 3..6).await;
+    }
+    cluster.run(1);
+    until_led(&admin, "led", 2, &[1, 2, 3]).await;
+    assert_eq!(consume(admin.client(), "led", 6).await, [0, 1, 2, 3, 4, 5]);
+}
