@@ -4,13 +4,11 @@
 
 use crate::process;
 use crate::steps::Steps;
-use crate::suite::{self, PROFILE, built};
+use crate::suite::{self, FAST_PROFILE, PROFILE, built};
 use std::path::Path;
 
 /// The profile that a user gets.
 const RELEASE: &str = "release";
-/// The profile of loads and ceilings that are timed. The gate only counts, so its load is not optimised.
-const LOADS: &str = "release-lite";
 
 /// Builds, then hands the arguments to `bench`.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
@@ -20,11 +18,11 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         suite::build(&Steps::new(root))?;
         command(root, PROFILE, PROFILE)
     } else {
-        process::run(root, &["cargo", "build", "--profile", LOADS, "--package", "bench"])?;
+        process::run(root, &["cargo", "build", "--profile", FAST_PROFILE, "--package", "bench"])?;
         if measures {
             process::run(root, &["cargo", "build", "--profile", RELEASE, "--package", "cli"])?;
         }
-        command(root, LOADS, RELEASE)
+        command(root, FAST_PROFILE, RELEASE)
     };
     let args = command.iter().chain(args).map(String::as_str);
     process::run(root, &args.collect::<Vec<_>>())

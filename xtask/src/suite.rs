@@ -11,6 +11,8 @@ const PROPERTIES_BEGIN_AT: &str = "PROPTEST_RNG_SEED=44";
 
 /// Optimised where the node and the simulator spend their time.
 pub(crate) const PROFILE: &str = "driven";
+/// Optimised for speed throughout: for long runs of the simulator, and for loads that are timed.
+pub(crate) const FAST_PROFILE: &str = "release-lite";
 
 /// The node and all that drives it. Every optimised build names the same packages, because features depend on what is
 /// built together: with others, most crates would be compiled again.
