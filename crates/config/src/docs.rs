@@ -135,7 +135,7 @@ const TEXTS: &[(&str, &str)] = &[
     ("group.streams.session.timeout.ms", "After so many ms without a heartbeat a member of a streams group is taken out."),
     ("group.streams.topology.description.plugin.class", "A class that keeps descriptions of topologies of streams groups."),
     ("index.interval.bytes", "After so many bytes of the log the offset index gets another entry."),
-    ("initial.broker.registration.timeout.ms", "How long in ms a starting broker tries to register before it gives up."),
+    ("initial.broker.registration.timeout.ms", "How long in ms a starting node is refused for its id, its cluster id or its version before it gives up."),
     ("inter.broker.listener.name", "The listener that brokers use among themselves."),
     ("interval.ms", "How often in ms clients push their metrics."),
     ("kafka.metrics.polling.interval.secs", "How often in seconds Kafka's own reporters of metrics are asked."),

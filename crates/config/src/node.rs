@@ -118,7 +118,7 @@ pub const ROWS: &[Row] = &[
     Row { name: "group.streams.rack.aware.assignment.tags", kind: Kind::List, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "group.streams.session.timeout.ms", kind: Kind::Int, default: Some("45000"), valid: "[1,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "group.streams.topology.description.plugin.class", kind: Kind::Class, default: None, valid: "", update: Update::ReadOnly, honoured: Honoured::NotYet },
-    Row { name: "initial.broker.registration.timeout.ms", kind: Kind::Int, default: Some("60000"), valid: "", update: Update::ReadOnly, honoured: Honoured::NotYet },
+    Row { name: "initial.broker.registration.timeout.ms", kind: Kind::Int, default: Some("60000"), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "inter.broker.listener.name", kind: Kind::String, default: None, valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "kafka.metrics.polling.interval.secs", kind: Kind::Int, default: Some("10"), valid: "[1,...]", update: Update::ReadOnly, honoured: Honoured::NotYet },
     Row { name: "kafka.metrics.reporters", kind: Kind::List, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::NotYet },

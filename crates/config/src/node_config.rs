@@ -297,9 +297,7 @@ fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<
     } else if has_gap(dirs) {
         errors.push("log.dirs has an empty name between its commas: take it out".into());
     }
-    if roles.controller && !quorum_voters.is_empty() && !quorum_voters.iter().any(|voter| voter.node_id == node_id) {
-        errors.push(format!("controller.quorum.voters has no voter {node_id}, and this node is a controller: add it"));
-    }
+    errors.extend(misplaced(roles, node_id, &quorum_voters));
     group_bounds::check(&|name| values.text(name)?.parse().ok(), &mut errors);
     let (has_authorizer, reads_by_rack) = (has_authorizer(values, &mut errors), reads_by_rack(values, &mut errors));
     if !errors.is_empty() {
@@ -390,6 +388,21 @@ fn node_id(values: &Values<'_>, errors: &mut Vec<String>) -> i32 {
         errors.push("node.id is missing or not a number of 0 or more: give this node its id".into());
         0
     })
+}
+
+/// Says so if the roles contradict `controller.quorum.voters`. A static quorum knows its voters by id alone, so it
+/// would count a broker with such an id towards its majority.
+fn misplaced(roles: Roles, node_id: i32, voters: &[QuorumVoter]) -> Option<String> {
+    match (roles.controller, voters.iter().any(|voter| voter.node_id == node_id)) {
+        (true, false) if !voters.is_empty() => {
+            Some(format!("controller.quorum.voters has no voter {node_id}, and this node is a controller: add it"))
+        }
+        (false, true) => Some(format!(
+            "node.id {node_id} is a voter's in controller.quorum.voters, and this node is no controller: give it \
+             an id that no controller has"
+        )),
+        _ => None,
+    }
 }
 
 fn roles(values: &Values<'_>, errors: &mut Vec<String>) -> Roles {

@@ -108,6 +108,7 @@ fn wrong_values_are_named() {
         ("controller.quorum.voters=1@host", "controller.quorum.voters"),
         ("controller.quorum.voters=-1@host:1", "`-1@host:1` in controller.quorum.voters"),
         ("controller.quorum.voters=2@host:1,3@host:2", "controller.quorum.voters has no voter 1"),
+        ("process.roles=broker\ncontroller.quorum.voters=1@host:1", "node.id 1 is a voter's"),
         ("log.durability=never", "log.durability"),
     ] {
         let errors = read(line).unwrap_err();

@@ -132,8 +132,10 @@ impl Controller {
         self.image.apply(record, &mut Changes::default());
     }
 
-    /// Takes a snapshot's image for the state.
+    /// Takes a snapshot's image for the state. Registrations of controllers from an earlier time as the leader are
+    /// forgotten, or they would be written over newer ones.
     pub fn load(&mut self, image: MetadataImage) {
+        self.controllers.clear();
         self.image = image;
     }
 

@@ -104,6 +104,16 @@ fn a_new_controller_aborts_the_transaction_that_its_predecessor_left_open() {
     assert!(rig.controller.activation(&[]).is_empty());
 }
 
+#[test]
+fn a_controller_that_leads_again_writes_no_registration_of_its_earlier_time() {
+    let request = |controller_id| ControllerRegistrationRequest { controller_id, ..Default::default() };
+    let mut rig = Rig::new(1);
+    let without_it = rig.controller.image().clone();
+    assert_eq!(rig.controller.register_controller(&request(2)).records.len(), 1);
+    rig.controller.load(without_it);
+    assert_eq!(rig.controller.register_controller(&request(3)).records.len(), 1);
+}
+
 fn registration(id: i32) -> BrokerRegistrationRequest<'static> {
     let feature = |feature: &metadata::Feature| Feature {
         name: Cow::Borrowed(feature.name),

@@ -9,6 +9,7 @@
 //! committed; the one that takes over begins with that and with what its log has beyond.
 
 mod bootstrap;
+mod fit;
 mod link;
 mod load;
 mod nodes;
@@ -17,11 +18,13 @@ mod serve;
 mod snapshot;
 mod status;
 mod turns;
+mod unanswered;
 mod voters;
 mod wire;
 
 use crate::publisher::{Committed, Entry, Publisher};
 use crate::turns::{Inbox, Respond};
+use crate::unanswered::Unanswered;
 use arc_swap::ArcSwap;
 use base::{Awaited, Clock, ErrorCode, NodeId, Offset, Refusal, Timestamp, Uuid};
 use controller::{Controller, Decision, VersionedRecord};
@@ -108,6 +111,7 @@ pub struct MetadataQuorum {
     status: ArcSwap<Status>,
     /// Told when `status` names another leader, or none.
     leader_changed: Notify,
+    unanswered: Unanswered,
     failed: OnceLock<DiskError>,
     around: Surroundings,
     node: NodeId,
@@ -153,6 +157,7 @@ impl MetadataQuorum {
             publisher: Publisher::new(loaded.image, subscriber),
             status: ArcSwap::from_pointee(status),
             leader_changed: Notify::new(),
+            unanswered: Unanswered::default(),
             failed: OnceLock::new(),
             around,
             node: loaded.node,
@@ -191,6 +196,12 @@ impl MetadataQuorum {
         drop(inner);
         self.publisher.publish();
         Ok(())
+    }
+
+    /// Why this node knows no leader, by the last answer of each controller; `None` while it knows one. The code is
+    /// INCONSISTENT_CLUSTER_ID or NOT_CONTROLLER.
+    pub fn why_leaderless(&self) -> Option<Refusal> {
+        (self.status.load().leader == NodeId::NONE).then(|| self.unanswered.summary())
     }
 
     /// Whether this node is the only voter: then it leads as soon as it runs.

@@ -58,6 +58,8 @@ pub struct Loaded {
     pub unsnapshotted_bytes: u64,
     /// To be written first when this node leads a new cluster.
     pub bootstrap: Vec<VersionedRecord>,
+    /// The voters of a static quorum at the last election that this node has seen.
+    pub(crate) last_static_voters: Vec<NodeId>,
 }
 
 fn read_file(disk: &dyn Disk, path: &Path) -> Result<Option<Vec<u8>>, LogError> {
@@ -167,7 +169,9 @@ pub fn load(
     if log.read_topic_id()?.is_none() {
         log.write_topic_id(Uuid::METADATA_TOPIC)?;
     }
-    let state = election_state(disk.as_ref(), &dir, &settings, log.last_epoch())?;
+    let mut state = election_state(disk.as_ref(), &dir, log.last_epoch())?;
+    let last_static_voters =
+        std::mem::replace(&mut state.static_voters, settings.voters.voters.keys().copied().collect());
     let listeners = config.value("controller.listener.names").unwrap_or_default();
     let node = NodeId(config.node_id);
     let nodes = Nodes {
@@ -196,6 +200,7 @@ pub fn load(
         image,
         uncommitted: replay.uncommitted,
         bootstrap: bootstrap.records,
+        last_static_voters,
         dir,
     })
 }
@@ -420,12 +425,7 @@ fn millis(config: &NodeConfig, name: &str) -> Duration {
     Duration::from_millis(u64::try_from(config.number(name)).unwrap_or(0))
 }
 
-fn election_state(
-    disk: &dyn Disk,
-    dir: &Path,
-    settings: &Settings,
-    last_epoch: LeaderEpoch,
-) -> Result<ElectionState, LogError> {
+fn election_state(disk: &dyn Disk, dir: &Path, last_epoch: LeaderEpoch) -> Result<ElectionState, LogError> {
     let path = dir.join("quorum-state");
     let mut state = match read_file(disk, &path)? {
         Some(bytes) => {
@@ -434,7 +434,6 @@ fn election_state(
         }
         None => ElectionState::unattached(Vec::new()),
     };
-    state.static_voters = settings.voters.voters.keys().copied().collect();
     state.epoch = state.epoch.max(last_epoch);
     Ok(state)
 }

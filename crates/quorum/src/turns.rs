@@ -223,6 +223,9 @@ impl MetadataQuorum {
         let leader = status.leader;
         if self.status.swap(status.into()).leader != leader {
             self.leader_changed.notify_waiters();
+            if leader != NodeId::NONE {
+                self.unanswered.clear();
+            }
         }
         Ok(())
     }
@@ -262,9 +265,14 @@ impl MetadataQuorum {
             return self.inbox.put(Event::Input(Input::Unanswered(to)));
         };
         let (outbound, kind) = wire::outbound(&inner.nodes, to, &request);
-        let me = self.me.clone();
+        let (me, asked) = (self.me.clone(), address.clone());
         let answered = move |outcome: Result<net::ResponseBody, PeerError>| {
             let Some(me) = me.upgrade() else { return };
+            match outcome.as_ref().map(|body| kind.refusal(body)) {
+                Ok(None) => me.unanswered.answered(to),
+                Ok(Some(code)) => me.unanswered.refused(to, &asked, code, &me.cluster_id),
+                Err(error) => me.unanswered.unreachable(to, &asked, error),
+            }
             let input = match outcome.map(|body| kind.read(&body)) {
                 Ok(Some((response, leader))) => {
                     if let Some((node, address)) = leader {

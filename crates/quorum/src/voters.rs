@@ -7,6 +7,7 @@ use crate::MetadataQuorum;
 use base::{ErrorCode, NodeId, Refusal, Uuid};
 use metadata::KRAFT_VERSION;
 use net::Address;
+use protocol::ApiKey;
 use protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
@@ -124,15 +125,20 @@ impl MetadataQuorum {
             client_software_version: Cow::Borrowed(env!("CARGO_PKG_VERSION")),
             ..ApiVersionsRequest::default()
         };
-        let levels = self.around.errands.exchange(&address, &request, API_VERSIONS, timeout, |response| {
+        let answer = self.around.errands.exchange(&address, &request, API_VERSIONS, timeout, |response| {
             let found = response.supported_features.iter().find(|feature| feature.name == KRAFT_VERSION);
-            found.map(|feature| (feature.min_version, feature.max_version))
+            let votes = response.api_keys.iter().any(|api| ApiKey::from_code(api.api_key) == Some(ApiKey::Vote));
+            (votes, found.map(|feature| (feature.min_version, feature.max_version)))
         });
-        let levels = levels.await.map_err(|error| {
+        let (votes, levels) = answer.await.map_err(|error| {
             let why =
                 format!("voter {voter} cannot be reached at {address}, where all controllers must reach it: {error}");
             Refusal::new(ErrorCode::RequestTimedOut, why)
         })?;
+        if !votes {
+            let why = format!("{address} is no listener of a controller: a voter needs `controller` in process.roles");
+            return Err(Refusal::new(ErrorCode::InvalidRequest, why));
+        }
         levels.filter(|(_, max)| *max > 0).ok_or_else(|| {
             let why = format!("the node at {address} does not run {KRAFT_VERSION} 1, which a voter needs");
             Refusal::new(ErrorCode::InvalidRequest, why)

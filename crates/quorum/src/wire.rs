@@ -239,6 +239,23 @@ fn with_leader(response: Response, leader: i32, told: Option<(i32, &str, i64)>) 
 }
 
 impl Kind {
+    /// The error of a whole Vote or Fetch, the two requests by which a node looks for its leader.
+    pub(crate) fn refusal(self, body: &[u8]) -> Option<ErrorCode> {
+        let mut reader = Reader::new(body);
+        let code = match self {
+            Kind::Vote { .. } => VoteResponse::decode(&mut reader, VOTE_VERSION).map(|vote| vote.error_code),
+            Kind::Fetch { .. } => FetchResponse::decode(&mut reader, FETCH_VERSION).map(|fetch| fetch.error_code),
+            Kind::BeginQuorumEpoch | Kind::EndQuorumEpoch | Kind::AddVoter | Kind::RemoveVoter | Kind::UpdateVoter => {
+                return None;
+            }
+        };
+        match code {
+            Ok(NONE) => None,
+            Ok(code) => Some(ErrorCode::from_code(code).unwrap_or(ErrorCode::UnknownServerError)),
+            Err(_) => Some(ErrorCode::CorruptMessage),
+        }
+    }
+
     /// Reads the body of the response; `None` when it is none, or says nothing about the quorum.
     pub(crate) fn read(self, body: &[u8]) -> Option<(Response, Option<Met>)> {
         let mut reader = Reader::new(body);

@@ -7,6 +7,7 @@ use crate::api::records::fetch::FollowerFetches;
 use crate::authentication::Authentication;
 use crate::coordinators::markers::Tellings;
 use crate::coordinators::{Cuts, Driver, GroupCoordinator, ProducerIds, ShareCoordinator, TransactionCoordinator};
+use crate::halt::Halt;
 use crate::lag::Histories;
 use crate::node::environment::Lanes;
 use crate::node::stage;
@@ -133,6 +134,7 @@ pub(crate) struct Broker {
     pub(crate) pushed: Pushed,
     pub(crate) epoch: AtomicI64,
     pub(crate) ready: AtomicBool,
+    pub(crate) halt: Halt,
     /// One of [`crate::node::stage`].
     pub(crate) stage: AtomicU8,
     /// The ways to the other nodes.

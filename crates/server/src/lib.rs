@@ -9,6 +9,7 @@ mod api;
 mod authentication;
 mod broker;
 mod coordinators;
+mod halt;
 mod lag;
 mod node;
 mod partitions;

@@ -86,6 +86,9 @@ pub enum StartError {
     /// The log dirs contradict each other or the configuration.
     #[error("{0}")]
     Configuration(String),
+    /// The node has halted, so its logs are not marked as closed.
+    #[error("{0}")]
+    Halted(String),
 }
 
 impl From<storage::DiskError> for StartError {
@@ -278,10 +281,17 @@ impl Node {
         self.broker.is_ready()
     }
 
-    /// Why the node cannot go on, if so: its metadata log failed, or every log dir did.
+    /// Why the node cannot go on, if so: it has halted, its metadata log failed, or every log dir did.
     #[must_use]
     pub fn failed(&self) -> Option<String> {
         failed(&self.broker)
+    }
+
+    /// Whether a part that the node needs has panicked, or the controllers refuse the node for good. The process should
+    /// then end without stopping or dropping the node: its threads may wait for the one that has panicked.
+    #[must_use]
+    pub fn has_halted(&self) -> bool {
+        self.broker.halt.reason().is_some()
     }
 
     /// Stops the node cleanly: replies in flight are sent, the broker is fenced, logs are closed, and the next start
@@ -394,7 +404,7 @@ fn failed(broker: &Broker) -> Option<String> {
     if let Some(error) = broker.quorum.failed() {
         return Some(format!("the metadata log failed: {error}"));
     }
-    without_logs(&broker.config, &broker.log_dirs)
+    broker.halt.reason().or_else(|| without_logs(&broker.config, &broker.log_dirs))
 }
 
 /// Says so when every dir for logs has failed: a metadata dir beside them holds no partition.
@@ -414,6 +424,9 @@ fn fence(broker: &Broker) -> Result<(), StartError> {
 
 /// Closes the logs and writes what makes the next start a clean one. Nothing else runs in the node any more.
 fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
+    if let Some(reason) = broker.halt.reason() {
+        return Err(StartError::Halted(reason));
+    }
     let mut failed = None;
     let mut is_clean = Vec::new();
     for (at, handle) in broker.log_dirs.iter().enumerate() {

@@ -104,6 +104,7 @@ impl Replicas {
 
     /// Copies and asks, until it is dropped. Has to run where local tasks can be spawned.
     pub(crate) async fn run(broker: Arc<Broker>, syncs: Syncs) {
+        let _vital = broker.halt.on_panic("replication");
         broker.replicas.peers.run_on_this_loop();
         tokio::task::spawn_local(in_sync::run(Arc::clone(&broker)));
         let (mut known, commits) = (BTreeSet::new(), Rc::new(Commits::new(syncs)));

@@ -222,6 +222,11 @@ pub(crate) fn serve(node: Node, stop: impl FnOnce()) -> Result<(), Failure> {
         }
         Ok(())
     });
+    if let Some(why) = node.failed().filter(|_| node.has_halted()) {
+        // Dropping them would join threads that may never end.
+        std::mem::forget((node, stop));
+        return Err(Failure::said(why));
+    }
     tracing::info!("stopping");
     notify(STOPPING);
     stop();

@@ -236,7 +236,8 @@ impl Quorum {
         let end = if mine.epoch == diverging.epoch { mine.end.min(diverging.end) } else { mine.end };
         assert!(
             end >= self.high_watermark,
-            "the leader would have committed records cut: at {end}, below the high watermark {}",
+            "the leader would have committed records cut: at {end}, below the high watermark {}. The controllers \
+             have lost metadata: were their disks formatted anew?",
             self.high_watermark
         );
         if end < self.log_end() {

@@ -13,6 +13,7 @@ use crate::coordinators::{
     Cuts, Driver, GroupCoordinator, ProducerIds, ShareCoordinator, TransactionCoordinator, group_settings,
     share_settings, transaction_settings,
 };
+use crate::halt::Halt;
 use crate::lag::Histories;
 use crate::node::environment::{Environment, Lanes, Network};
 use crate::node::lifecycle::{HEARTBEAT_VERSION, REGISTRATION_VERSION, Registration, stage};
@@ -132,9 +133,8 @@ fn assemble(
     mut dirs: Dirs,
     rng: &mut SeededRng,
 ) -> Result<Built, StartError> {
-    let metrics = Arc::clone(progress.metrics());
-    let (clock, controller) = (&environment.clock, controller(config, &dirs.cluster_id, rng));
-    let loaded = quorum::load(&environment.disk, config, &dirs.metadata, controller, progress)?;
+    let (clock, metrics) = (&environment.clock, Arc::clone(progress.metrics()));
+    let loaded = load_metadata(config, environment, progress, &dirs, rng)?;
     let found = (&dirs.handles, std::mem::take(&mut dirs.found));
     let partitions = partitions(config, environment, progress, found, SeededRng::new(rng.next_u64()));
     let (authentication, tiers) = outside(config, environment).map_err(StartError::Configuration)?;
@@ -179,6 +179,7 @@ fn assemble(
         pushed: Pushed::new(usize::try_from(config.number("thalweg.metrics.series.max")).unwrap_or(0)),
         epoch: AtomicI64::new(epoch.0),
         ready: AtomicBool::new(false),
+        halt: Halt::default(),
         stage: AtomicU8::new(if is_cluster { stage::STARTING } else { stage::SERVING }),
         living: Living::default(),
         departed: policies.departed,
@@ -194,6 +195,20 @@ fn assemble(
         authentication,
     });
     Ok(Built { broker, addresses, sockets, registration, is_cluster })
+}
+
+/// Reads the metadata log, and checks that the configuration fits it.
+fn load_metadata(
+    config: &Arc<NodeConfig>,
+    environment: &Environment,
+    progress: &RecoveryProgress,
+    dirs: &Dirs,
+    rng: &mut SeededRng,
+) -> Result<quorum::Loaded, StartError> {
+    let controller = controller(config, &dirs.cluster_id, rng);
+    let loaded = quorum::load(&environment.disk, config, &dirs.metadata, controller, progress)?;
+    loaded.check_fit(config).map_err(StartError::Configuration)?;
+    Ok(loaded)
 }
 
 /// Takes part in the cluster, or is one alone.

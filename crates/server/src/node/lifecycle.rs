@@ -3,10 +3,15 @@
 //! One step looks at what the controller has answered and says the next thing; nothing waits in it. The only voter of
 //! its quorum is registered when it starts, and begins as serving.
 
+mod listing;
+mod patience;
+
 use crate::broker::Broker;
 use crate::node::errands::Errands;
 use base::{ErrorCode, Monotonic, Refusal, Uuid};
+use listing::{Listing, register_controller};
 use metadata::BrokerRegistration;
+use patience::{Patience, Verdict};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
@@ -68,6 +73,10 @@ pub(crate) struct Lifecycle {
     told_offline: usize,
     /// Up to where the metadata was known at the last heartbeat.
     told_offset: i64,
+    /// Why the last registration or heartbeat has failed, if it has.
+    failure: Option<Refusal>,
+    patience: Patience,
+    listing: Listing,
 }
 
 impl Lifecycle {
@@ -80,6 +89,9 @@ impl Lifecycle {
             interval_ms: broker.config.number("broker.heartbeat.interval.ms"),
             told_offline: 0,
             told_offset: -1,
+            failure: None,
+            patience: Patience::default(),
+            listing: Listing::default(),
             registration,
             broker,
         }
@@ -92,6 +104,10 @@ impl Lifecycle {
             // The broker is fenced. Another heartbeat would let it serve again, and leave others waiting for it until
             // its session is over.
             return;
+        }
+        self.report_failure(now, reached == stage::STARTING);
+        if let Some(request) = self.registration.controller.as_ref().filter(|_| reached == stage::SERVING) {
+            self.listing.keep(now, &self.broker, request, errands);
         }
         let is_leaving = reached == stage::LEAVING;
         let is_awaited = self.is_awaited();
@@ -115,6 +131,39 @@ impl Lifecycle {
         }
     }
 
+    /// Warns when the node has been without its controller for a while, and halts a start that is refused for good.
+    fn report_failure(&mut self, now: Monotonic, is_starting: bool) {
+        let Some(failure) = self.broker.quorum.why_leaderless().or_else(|| self.failure.clone()) else {
+            self.patience = Patience::default();
+            return;
+        };
+        let limit_ms = is_starting.then(|| self.broker.config.number("initial.broker.registration.timeout.ms"));
+        match self.patience.judge(now, failure.code, limit_ms) {
+            Verdict::Wait => {}
+            Verdict::Warn => tracing::warn!(why = %failure.message, "this node waits for its controller"),
+            Verdict::GiveUp => self.broker.halt.set(format!("the node cannot join its cluster: {}", failure.message)),
+        }
+    }
+
+    /// The cause and fix of a failed registration or heartbeat. Their responses have a code and no message.
+    fn explain(&self, code: ErrorCode, refusal: Option<&Refusal>) -> Option<Refusal> {
+        let why = match (code, refusal) {
+            (ErrorCode::None, _) => return None,
+            (ErrorCode::DuplicateBrokerRegistration, _) => {
+                let (image, node) = (self.broker.image(), self.broker.node_id);
+                let holder = image.broker(node).and_then(|holder| holder.record.end_points.first());
+                let at = holder.map_or_else(String::new, |at| format!(" at {}:{}", at.host, at.port));
+                format!("another broker{at} has node.id {node}: give each node an id of its own")
+            }
+            (_, Some(refusal)) => return Some(refusal.clone()),
+            (ErrorCode::UnsupportedVersion, None) => {
+                "this version lacks a feature level of the cluster: see `thalweg cluster features`".to_owned()
+            }
+            (_, None) => format!("the controller answers {}", code.name()),
+        };
+        Some(Refusal::new(code, why))
+    }
+
     /// Whether another broker that stops waits until this one has heard who leads its partitions.
     fn is_awaited(&self) -> bool {
         let image = self.broker.quorum.borrowed_image();
@@ -130,7 +179,7 @@ impl Lifecycle {
         errands.add(async move {
             // The quorum's nodes say how they are reached, too. Each asks again until it is heard.
             let controller = match &request.controller {
-                Some(request) => broker.controller.ask_wherever(0, request, TIMEOUT).await.map(drop),
+                Some(request) => register_controller(&broker, request).await,
                 None => Ok(()),
             };
             let answer = match (controller, &request.broker) {
@@ -153,6 +202,7 @@ impl Lifecycle {
             Ok(Some(response)) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
             Err(refusal) => refusal.code,
         };
+        self.failure = self.explain(code, answer.as_ref().err());
         match (answer, code) {
             (Ok(None), _) => {
                 self.stage = Stage::Told;
@@ -169,7 +219,7 @@ impl Lifecycle {
             }
             (answer, code) => {
                 let why = answer.err().map(|refusal| refusal.message).unwrap_or_default();
-                tracing::error!(?code, %why, "the controller refuses this broker");
+                tracing::error!(?code, %why, "the controller refuses this node");
                 self.next = now.plus_millis(20 * RETRY_MS);
                 self.stage = Stage::New;
             }
@@ -195,6 +245,7 @@ impl Lifecycle {
             Ok(response) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
             Err(refusal) => refusal.code,
         };
+        self.failure = self.explain(code, answer.as_ref().err());
         match (answer, code) {
             (Ok(response), ErrorCode::None) => {
                 if response.should_shut_down {

@@ -5,7 +5,7 @@
 //! the order of the turns is the caller's. Timeouts are tokio's, so futures have to be polled within a runtime.
 
 use super::build::{Addresses, Built, build, sync_round};
-use super::{StartError, close, failed, fence, stage};
+use super::{StartError, close, failed, fence, has_successor, stage};
 use crate::api::service::NodeService;
 use crate::broker::Broker;
 use crate::coordinators::{self, GroupCoordinator, Hosted, TransactionCoordinator};
@@ -13,7 +13,7 @@ use crate::node::background::{Background, remove_due};
 use crate::node::cleaner;
 use crate::node::environment::Environment;
 use crate::node::flush;
-use crate::node::lifecycle::Lifecycle;
+use crate::node::lifecycle::{Lifecycle, Registration};
 use crate::partitions::partition::PartitionView;
 use crate::replicas::{Replicas, Syncs};
 use crate::request::session::Session;
@@ -39,6 +39,7 @@ use tokio::task::LocalSet;
 pub struct SteppedNode {
     broker: Arc<Broker>,
     addresses: Addresses,
+    registration: Registration,
     service: Rc<NodeService>,
     tasks: Rc<Tasks>,
     background: Background,
@@ -101,6 +102,7 @@ impl SteppedNode {
         }
         Ok(SteppedNode {
             addresses,
+            registration: registration.clone(),
             service: Rc::new(NodeService::new(Arc::clone(&broker))),
             tasks,
             background: Background::new(Arc::clone(&broker), Lifecycle::new(Arc::clone(&broker), registration)),
@@ -113,10 +115,10 @@ impl SteppedNode {
     /// A new connection from `remote`, on the first listener for clients.
     ///
     /// # Panics
-    /// Never: a node without such a listener does not start.
+    /// If the node is no broker.
     pub fn connect(&mut self, remote: SocketAddr) -> SteppedConnection {
         let for_clients = self.addresses.iter().position(|(listener, _)| !listener.is_controller);
-        self.connect_to(for_clients.expect("a node has a listener for clients"), remote)
+        self.connect_to(for_clients.expect("a broker has a listener for clients"), remote)
     }
 
     /// A new connection from `remote` on the listener of this port; `None` when there is no such listener.
@@ -187,6 +189,16 @@ impl SteppedNode {
         self.broker.is_ready()
     }
 
+    /// Whether its published metadata name this start of the node, in each of its roles.
+    #[must_use]
+    pub fn is_registered(&self) -> bool {
+        let (image, node) = (self.broker.image(), self.broker.node_id);
+        let Registration { broker, controller } = &self.registration;
+        image.broker(node).map(|known| known.record.incarnation_id) == broker.as_ref().map(|own| own.incarnation_id)
+            && image.controller(node).map(|known| known.incarnation_id)
+                == controller.as_ref().map(|own| own.incarnation_id)
+    }
+
     /// Asks the controller to give this node's partitions to others: how one of several nodes begins to stop. It serves
     /// until [`SteppedNode::may_stop`].
     pub fn leave(&mut self) {
@@ -197,12 +209,12 @@ impl SteppedNode {
     /// Whether others lead what this node has led.
     #[must_use]
     pub fn may_stop(&self) -> bool {
-        self.broker.stage.load(Ordering::Acquire) != stage::LEAVING
+        !self.broker.config.roles.broker || self.broker.stage.load(Ordering::Acquire) != stage::LEAVING
     }
 
-    /// Leaves the lead of the quorum to another voter, if this node has it.
+    /// Leaves the lead of the quorum to another voter, if this node has it and there is one.
     pub fn resign(&mut self) {
-        if self.broker.quorum.is_active() {
+        if has_successor(&self.broker) {
             self.broker.quorum.resign();
         }
     }
@@ -287,6 +299,12 @@ impl SteppedNode {
     #[must_use]
     pub fn failed(&self) -> Option<String> {
         failed(&self.broker)
+    }
+
+    /// Why the node has halted, if so. Tokio catches the panic of a task, so the caller would not see it otherwise.
+    #[must_use]
+    pub fn halted(&self) -> Option<String> {
+        self.broker.halt.reason()
     }
 
     /// Its partitions, in order of topic id and index.

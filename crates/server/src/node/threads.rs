@@ -12,6 +12,7 @@ use net::{ConnectionLoop, Shutdown, ShutdownTrigger};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
+use std::thread::JoinHandle;
 use std::time::Duration;
 use storage::SyncTicket;
 use tokio::sync::oneshot;
@@ -38,12 +39,10 @@ impl Node {
         }
         let mut acceptors = Some(acceptors);
         for (at, shares) in loops.into_iter().enumerate() {
-            let broker = Arc::clone(&self.broker);
             let acceptors = acceptors.take();
             let shutdown = shutdown.clone();
-            let body = move || run_loop(&broker, shares, acceptors.unwrap_or_default(), &shutdown);
-            let thread = std::thread::Builder::new().name(format!("loop-{at}"));
-            self.loops.push(thread.spawn(body).map_err(StartError::Threads)?);
+            let body = move |broker: &Arc<Broker>| run_loop(broker, shares, acceptors.unwrap_or_default(), &shutdown);
+            self.loops.push(self.spawn_vital(format!("loop-{at}"), body).map_err(StartError::Threads)?);
         }
         Ok(())
     }
@@ -51,24 +50,20 @@ impl Node {
     /// Starts a committer and a flusher for each log dir.
     pub(super) fn start_committers(&mut self) -> std::io::Result<()> {
         for at in 0..self.broker.log_dirs.len() {
-            let broker = Arc::clone(&self.broker);
-            let body = move || {
+            self.committers.push(self.spawn_vital(format!("committer-{at}"), move |broker| {
                 let handle = &broker.log_dirs[at];
                 let sync = |tickets: &[SyncTicket]| sync_round(handle, &broker.metrics, broker.clock.as_ref(), tickets);
                 handle.committer.run(&sync, &|error| handle.set_offline(error));
-            };
-            self.committers.push(std::thread::Builder::new().name(format!("committer-{at}")).spawn(body)?);
-            let broker = Arc::clone(&self.broker);
-            let body = move || broker.log_dirs[at].flusher.run(|wanted| flush::carry_out(&broker, at, wanted));
-            self.flushers.push(std::thread::Builder::new().name(format!("flusher-{at}")).spawn(body)?);
+            })?);
+            self.flushers.push(self.spawn_vital(format!("flusher-{at}"), move |broker| {
+                broker.log_dirs[at].flusher.run(|wanted| flush::carry_out(broker, at, wanted));
+            })?);
         }
         Ok(())
     }
 
     pub(super) fn start_publisher(&mut self) -> std::io::Result<()> {
-        let quorum = Arc::clone(&self.broker.quorum);
-        let thread = std::thread::Builder::new().name("metadata".into());
-        self.publisher = Some(thread.spawn(move || quorum.run_publisher())?);
+        self.publisher = Some(self.spawn_vital("metadata".into(), |broker| broker.quorum.run_publisher())?);
         Ok(())
     }
 
@@ -76,9 +71,8 @@ impl Node {
         if is_cluster {
             self.broker.quorum.begin()?;
         }
-        let quorum = Arc::clone(&self.broker.quorum);
-        let thread = std::thread::Builder::new().name("quorum".into());
-        self.cluster.push(thread.spawn(move || quorum.run_turns()).map_err(StartError::Threads)?);
+        let thread = self.spawn_vital("quorum".into(), |broker| broker.quorum.run_turns());
+        self.cluster.push(thread.map_err(StartError::Threads)?);
         Ok(())
     }
 
@@ -159,11 +153,13 @@ impl Node {
         let mut background = Background::new(Arc::clone(&self.broker), lifecycle);
         let broker = Arc::clone(&self.broker);
         self.each_tick("housekeeping", move |_| {
+            let _vital = broker.halt.on_panic("housekeeping");
             background.tick(broker.clock.monotonic(), broker.clock.wall());
             if broker.stage.load(Ordering::Acquire) == stage::SERVING { TICK } else { SHORT_TICK }
         })?;
         let broker = Arc::clone(&self.broker);
         self.each_tick("deletions", move |goes_on| {
+            let _vital = broker.halt.on_panic("the removal of deleted files");
             remove_due(&broker, goes_on);
             TICK
         })?;
@@ -229,28 +225,35 @@ impl Node {
 
     pub(super) fn start_cold_readers(&mut self) -> std::io::Result<()> {
         for at in 0..COLD_READERS {
-            let broker = Arc::clone(&self.broker);
-            let body = move || broker.cold_reads.run();
-            self.cold_readers.push(std::thread::Builder::new().name(format!("cold-reads-{at}")).spawn(body)?);
+            self.cold_readers.push(self.spawn_vital(format!("cold-reads-{at}"), |broker| broker.cold_reads.run())?);
         }
         Ok(())
     }
 
     pub(super) fn start_coordinators(&mut self) -> std::io::Result<()> {
-        let broker = Arc::clone(&self.broker);
-        let body = move || broker.driver.run(broker.clock.as_ref(), || coordinators::drive(&broker));
-        self.coordinators = Some(std::thread::Builder::new().name("coordinators".into()).spawn(body)?);
+        let body = |broker: &Arc<Broker>| broker.driver.run(broker.clock.as_ref(), || coordinators::drive(broker));
+        self.coordinators = Some(self.spawn_vital("coordinators".into(), body)?);
         Ok(())
+    }
+
+    /// Starts a thread whose panic halts the node.
+    fn spawn_vital(
+        &self,
+        name: String,
+        body: impl FnOnce(&Arc<Broker>) + Send + 'static,
+    ) -> std::io::Result<JoinHandle<()>> {
+        let (broker, part) = (Arc::clone(&self.broker), format!("thread {name}"));
+        std::thread::Builder::new().name(name).spawn(move || {
+            let _vital = broker.halt.on_panic(&part);
+            body(&broker);
+        })
     }
 }
 
 fn run_loop(broker: &Arc<Broker>, shares: Vec<ConnectionLoop>, acceptors: Vec<net::Acceptor>, shutdown: &Shutdown) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => {
-            tracing::error!(%error, "an event loop cannot be made");
-            return;
-        }
+        Err(error) => return broker.halt.set(format!("an event loop cannot be made: {error}")),
     };
     let tasks = tokio::task::LocalSet::new();
     let service = Rc::new(NodeService::new(Arc::clone(broker)));
@@ -267,7 +270,7 @@ fn run_loop(broker: &Arc<Broker>, shares: Vec<ConnectionLoop>, acceptors: Vec<ne
     tasks.block_on(&runtime, async {
         for task in all {
             if let Err(error) = task.await {
-                tracing::error!(%error, "a share of a listener's connections ended");
+                broker.halt.set(format!("an event loop no longer serves one of the listeners: {error}"));
             }
         }
     });

@@ -127,6 +127,8 @@ impl Copier {
     }
 
     pub(super) async fn run(mut self) {
+        let broker = Arc::clone(&self.broker);
+        let _vital = broker.halt.on_panic("a copier of replicas");
         loop {
             self.take_changes();
             self.finish_commits().await;

@@ -59,6 +59,7 @@ impl InSync {
 
 /// Sends what is wished for, until it is dropped.
 pub(super) async fn run(broker: Arc<Broker>) {
+    let _vital = broker.halt.on_panic("the sender of ISR changes");
     let in_sync = &broker.replicas.in_sync;
     loop {
         let wishes = std::mem::take(&mut *in_sync.wishes.lock());

@@ -101,6 +101,23 @@ async fn a_static_quorum_becomes_a_dynamic_one() {
     assert_eq!(consume(&client, "t", 30).await, (10..40).collect::<Vec<_>>());
 }
 
+/// Its `controller.quorum.voters` still names the other two, which are no newcomers.
+#[tokio::test]
+async fn the_last_voter_of_a_once_static_quorum_starts_with_its_old_file() {
+    let mut cluster = Cluster::start("last-voter", 3);
+    cluster.wait_ready().await;
+    let admin = Admin::new(client(&cluster).await);
+    let level = BTreeMap::from([("kraft.version".to_owned(), 1)]);
+    until("the quorum is dynamic", async || admin.update_features(&level, false, false).await.is_ok()).await;
+    let before = quorum(&admin).await;
+    for other in before.voters.iter().filter(|voter| voter.node_id != before.leader_id) {
+        admin.remove_controller(other).await.expect("a majority is left");
+    }
+    cluster.stop(before.leader_id).await;
+    cluster.run(before.leader_id);
+    assert_eq!(ids(&quorum(&admin).await.voters), [before.leader_id]);
+}
+
 /// KIP-1186: nobody adds or removes them.
 #[tokio::test]
 async fn controllers_join_by_themselves_and_with_a_new_disk_again() {

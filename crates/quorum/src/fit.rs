@@ -1,0 +1,60 @@
+//! Checks at start that a node's configuration fits the quorum that its disk remembers.
+
+use crate::load::Loaded;
+use base::NodeId;
+use config::NodeConfig;
+use protocol::metadata_record::MetadataRecord;
+
+impl Loaded {
+    /// Checks that the node can take its place in the quorum with this configuration.
+    ///
+    /// # Errors
+    /// The cause and the fix: a voter is no controller any more, or too many voters were added at once.
+    pub fn check_fit(&self, config: &NodeConfig) -> Result<(), String> {
+        if config.roles.controller { self.check_newcomers(config) } else { self.check_no_voter() }
+    }
+
+    /// A voter without a listener for controllers would win elections, and then nobody could fetch from it.
+    fn check_no_voter(&self) -> Result<(), String> {
+        let node = self.node;
+        if !self.quorum.has_voter(node, self.nodes.directory_id) {
+            return Ok(());
+        }
+        Err(format!(
+            "node {node} is a voter by its metadata, and process.roles lacks `controller`: start it as a controller \
+             once more, run `thalweg cluster remove-controller {node}`, and change its roles then"
+        ))
+    }
+
+    /// Refuses a `controller.quorum.voters` whose new voters are a majority by themselves. They would elect a leader
+    /// with an empty log, and this node would lose its metadata or go on as a second cluster.
+    fn check_newcomers(&self, config: &NodeConfig) -> Result<(), String> {
+        let is_static = self.quorum.voter_history().latest().kraft_version == 0;
+        // A quorum that has become dynamic ignores the line, which may still name controllers that have left.
+        let is_known = |node: NodeId| match is_static {
+            true => self.last_static_voters.contains(&node),
+            false => node == self.node || !self.quorum.is_alone() || self.has_registered(node),
+        };
+        let named = config.quorum_voters.iter().map(|voter| voter.node_id);
+        let new: Vec<i32> = named.filter(|node| !is_known(NodeId(*node))).collect();
+        if !is_known(self.node) || 2 * new.len() <= config.quorum_voters.len() {
+            return Ok(());
+        }
+        let cure = match is_static {
+            true => "take them out again, and make the quorum dynamic",
+            false => "replace that line by controller.quorum.bootstrap.servers",
+        };
+        Err(format!(
+            "controller.quorum.voters adds {new:?}, which could elect a leader without this node's metadata: {cure}. \
+             `thalweg cluster add-controller` then adds one voter at a time"
+        ))
+    }
+
+    fn has_registered(&self, node: NodeId) -> bool {
+        let names_it = |record: &MetadataRecord<'_>| match record {
+            MetadataRecord::RegisterController(one) => one.controller_id == node.0,
+            _ => false,
+        };
+        self.image.controller(node).is_some() || self.uncommitted.iter().any(|(_, record)| names_it(record))
+    }
+}

@@ -1,0 +1,62 @@
+//! Halting: a node that cannot do its work any more ends as after a crash, so that other nodes take over.
+//!
+//! A panic ends only its own thread or task. Without a halt the node would go on answering and sending heartbeats
+//! while, for example, its metadata stand still. A connection, the cleaner, moves between log dirs, tiered storage and
+//! the lag sampler do not halt a node: it keeps records without them, and one input could halt every replica in turn.
+
+use std::sync::OnceLock;
+
+/// The reason why a node has to end, once there is one.
+#[derive(Default)]
+pub(crate) struct Halt(OnceLock<String>);
+
+/// Halts the node when a panic unwinds past it.
+#[must_use = "it guards only while it is held"]
+pub(crate) struct Vital<'h> {
+    halt: &'h Halt,
+    part: &'h str,
+}
+
+impl Halt {
+    /// Halts the node. The first reason is kept.
+    pub(crate) fn set(&self, reason: String) {
+        self.0.get_or_init(|| reason);
+    }
+
+    pub(crate) fn reason(&self) -> Option<String> {
+        self.0.get().cloned()
+    }
+
+    /// Guards a thread or task that the node cannot do without. `part` names it in the reason.
+    pub(crate) fn on_panic<'h>(&'h self, part: &'h str) -> Vital<'h> {
+        Vital { halt: self, part }
+    }
+}
+
+impl Drop for Vital<'_> {
+    fn drop(&mut self) {
+        if std::thread::panicking() {
+            self.halt.set(format!("{} has panicked, so the node ends; the panic's message says why", self.part));
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Halt;
+    use std::sync::Arc;
+
+    #[tokio::test]
+    async fn a_task_halts_the_node_by_a_panic_and_not_by_its_end() {
+        let halt = Arc::new(Halt::default());
+        for holds in [true, false] {
+            let shared = Arc::clone(&halt);
+            let task = tokio::spawn(async move {
+                let _vital = shared.on_panic("a copier");
+                tokio::task::yield_now().await;
+                assert!(holds, "an invariant");
+            });
+            assert_eq!((task.await.is_ok(), halt.reason().is_none()), (holds, holds));
+        }
+    }
+}

@@ -1,0 +1,70 @@
+//! Keeps a node's controller listed in the metadata. A controller has no heartbeat that would find out that it is not.
+
+use super::TIMEOUT;
+use crate::broker::Broker;
+use crate::node::errands::Errands;
+use base::{ErrorCode, Monotonic, Refusal};
+use metadata::MetadataVersion;
+use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
+use std::sync::Arc;
+
+/// Between two looks at the metadata, ms.
+const CHECK_MS: i64 = 2_000;
+/// The same while two controllers have one id, and each replaces the other's registration.
+const CONTESTED_CHECK_MS: i64 = 30_000;
+
+#[derive(Default)]
+pub(super) struct Listing {
+    /// `None` before the first look.
+    next: Option<Monotonic>,
+}
+
+impl Listing {
+    /// Registers the controller again if the metadata lack this start of it. A late request of an earlier start may
+    /// have replaced it, or `metadata.version` had no such records at the time.
+    pub(super) fn keep(
+        &mut self,
+        now: Monotonic,
+        broker: &Arc<Broker>,
+        request: &ControllerRegistrationRequest<'static>,
+        errands: &mut Errands,
+    ) {
+        // The first look waits too, since the node may not have read its own registration yet.
+        if now < *self.next.get_or_insert(now.plus_millis(CHECK_MS)) {
+            return;
+        }
+        self.next = Some(now.plus_millis(CHECK_MS));
+        let image = broker.image();
+        let listed = image.controller(broker.node_id);
+        let has_records = image.metadata_version().is_some_and(MetadataVersion::has_controller_registration);
+        if !has_records || listed.is_some_and(|listed| listed.incarnation_id == request.incarnation_id) {
+            return;
+        }
+        if let Some(at) = listed.and_then(|listed| listed.end_points.first())
+            && !request.listeners.iter().any(|own| own.host == at.host && own.port == at.port)
+        {
+            let at = format!("{}:{}", at.host, at.port);
+            tracing::warn!(%at, "another controller has registered with this node.id: give each node an id of its own");
+            self.next = Some(now.plus_millis(CONTESTED_CHECK_MS));
+        }
+        let (broker, request) = (Arc::clone(broker), request.clone());
+        errands.add(async move {
+            if let Err(refusal) = register_controller(&broker, &request).await {
+                tracing::debug!(%refusal, "the controller's registration is tried again");
+            }
+        });
+    }
+}
+
+/// Tells the active controller how this node's controller is reached (KIP-919).
+pub(super) async fn register_controller(
+    broker: &Broker,
+    request: &ControllerRegistrationRequest<'static>,
+) -> Result<(), Refusal> {
+    let response = broker.controller.ask_wherever(0, request, TIMEOUT).await?;
+    match ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError) {
+        // Before metadata.version 3.7-IV0 Kafka's controllers keep no registrations, and the node serves without one.
+        ErrorCode::None | ErrorCode::UnsupportedVersion => Ok(()),
+        code => Err(Refusal::new(code, response.error_message.unwrap_or_default())),
+    }
+}
