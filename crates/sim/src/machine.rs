@@ -75,7 +75,7 @@ impl Machine {
         let disk = FaultyMemDisk::new(generator(Subject::Disk).next_u64());
         let mut rng = generator(Subject::Configuration);
         let dirs: &[&str] = if rng.below(3) == 0 { &["/d1", "/d2"] } else { &["/d1"] };
-        let is_founder = options.nodes == 1 || (options.is_founded() && at == 0);
+        let is_founder = options.nodes == 1 || (options.is_founded() && at == options.controllers().start);
         let directory = format(&disk, dirs, clock.wall(), (at, is_founder), &mut rng)?;
         let mut properties = properties(dirs, options, &mut rng);
         set_place(&mut properties, at, options);
@@ -236,7 +236,6 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
     let durability = if options.control == Some(Control::WatermarkFromPageCache) { "pagecache" } else { "fsync" };
     let mut properties = Properties::default();
     for (name, value) in [
-        ("process.roles", "broker,controller".to_owned()),
         ("controller.listener.names", "CONTROLLER".to_owned()),
         ("log.dirs", dirs.join(",")),
         ("log.durability", durability.to_owned()),
@@ -274,7 +273,7 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
             ("rsm.config.storage.s3.bucket.name", "simulated".to_owned()),
             ("rsm.config.chunk.size", between(100, 2_000)),
             ("rlmm.config.remote.log.metadata.topic.num.partitions", between(1, 3)),
-            ("rlmm.config.remote.log.metadata.topic.replication.factor", options.nodes.to_string()),
+            ("rlmm.config.remote.log.metadata.topic.replication.factor", options.brokers().len().to_string()),
             ("remote.log.manager.task.interval.ms", between(20, 500)),
             ("thalweg.tiers.deleted.retention.ms", between(0, 3_600_000)),
         ] {
@@ -302,24 +301,29 @@ fn properties(dirs: &[&str], options: &Options, rng: &mut SeededRng) -> Properti
     properties
 }
 
-/// Says where the node is and, in a cluster, where the others are. Intervals are short there, so that elections happen
-/// in every run.
+/// Sets the node's roles and listeners and, in a cluster, the addresses of the controllers. Intervals are short there,
+/// so that elections happen in every run.
 fn set_place(properties: &mut Properties, at: usize, options: &Options) {
-    let nodes = options.nodes;
     let controllers = Machine::controller_port(at);
     let clients = controllers - FOR_CONTROLLERS + FOR_CLIENTS;
     properties.set("node.id", (at + 1).to_string());
-    properties.set("listeners", format!("PLAINTEXT://127.0.0.1:{clients},CONTROLLER://127.0.0.1:{controllers}"));
-    if nodes == 1 {
+    let roles = [
+        options.brokers().contains(&at).then(|| ("broker", format!("PLAINTEXT://127.0.0.1:{clients}"))),
+        options.controllers().contains(&at).then(|| ("controller", format!("CONTROLLER://127.0.0.1:{controllers}"))),
+    ];
+    let (roles, listeners): (Vec<&str>, Vec<String>) = roles.into_iter().flatten().unzip();
+    properties.set("process.roles", roles.join(","));
+    properties.set("listeners", listeners.join(","));
+    if options.nodes == 1 {
         return properties.set("controller.quorum.bootstrap.servers", format!("127.0.0.1:{controllers}"));
     }
     let address = |at: usize| format!("127.0.0.1:{}", Machine::controller_port(at));
     if options.is_founded() {
-        let all: Vec<String> = (0..nodes).map(address).collect();
+        let all: Vec<String> = options.controllers().map(address).collect();
         properties.set("controller.quorum.bootstrap.servers", all.join(","));
         properties.set("controller.quorum.auto.join.enable", "true");
     } else {
-        let voters: Vec<String> = (0..nodes).map(|at| format!("{}@{}", at + 1, address(at))).collect();
+        let voters: Vec<String> = options.controllers().map(|at| format!("{}@{}", at + 1, address(at))).collect();
         properties.set("controller.quorum.voters", voters.join(","));
     }
     for (name, value) in [
@@ -353,13 +357,13 @@ fn format(
 ) -> Result<Uuid, String> {
     let ids: Vec<Uuid> = dirs.iter().map(|_| Uuid::random(rng)).collect();
     let failed = |error: std::io::Error| error.to_string();
-    let node_id = i32::try_from(at + 1).unwrap_or(i32::MAX);
+    let (node_id, port) = (i32::try_from(at + 1).unwrap_or(i32::MAX), Machine::controller_port(at));
     for (at, dir) in dirs.iter().enumerate() {
         let dir = Path::new(dir);
         disk.create_dir(dir).map_err(failed)?;
         let directory_id = ids[at];
         if at == 0 {
-            let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port: FOR_CONTROLLERS };
+            let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port };
             let voter = Voter {
                 node: NodeId(node_id),
                 directory_id,

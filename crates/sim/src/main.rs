@@ -5,6 +5,9 @@ use sim::{CLUSTER_CONTROLS, CONTROLS, Control, Options, STREAMS_CONTROLS, TIER_C
 use std::process::ExitCode;
 use std::time::Instant;
 
+#[global_allocator]
+static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
+
 struct Args {
     first: u64,
     seeds: u64,
@@ -15,6 +18,8 @@ struct Args {
     /// Disks fail in every run, not only where the seed says so.
     disk_errors: bool,
     nodes: u64,
+    /// Nodes have different roles, and the seed says how many there are.
+    roles: bool,
     /// Topics are tiered.
     tiers: bool,
     /// A streams application takes the place of the clients.
@@ -28,7 +33,11 @@ struct Args {
 impl Args {
     /// By default as many as in the tests, so that a seed that has failed there fails here too.
     fn steps(&self) -> u64 {
-        self.steps.unwrap_or(if self.nodes > 1 { Options::CLUSTER_STEPS } else { Options::STEPS })
+        self.steps.unwrap_or(if self.is_cluster() { Options::CLUSTER_STEPS } else { Options::STEPS })
+    }
+
+    fn is_cluster(&self) -> bool {
+        self.nodes > 1 || self.roles
     }
 }
 
@@ -43,6 +52,7 @@ fn parse() -> Result<Args, String> {
         all,
         disk_errors,
         nodes: 1,
+        roles: false,
         tiers: false,
         streams: false,
         control: None,
@@ -62,6 +72,7 @@ fn parse() -> Result<Args, String> {
             "--logs" => args.logs = Some(words.next().ok_or("--logs needs a partition")?),
             "--control" => args.control = Some(words.next().ok_or("--control needs a name")?),
             "--nodes" => args.nodes = number()?,
+            "--roles" => args.roles = true,
             "--tiers" => args.tiers = true,
             "--streams" => args.streams = true,
             "--controls" => args.controls = true,
@@ -73,10 +84,13 @@ fn parse() -> Result<Args, String> {
                 telemetry::init_logs(telemetry::LogFormat::Text, &levels);
             }
             _ => {
-                let usage = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--nodes N] [--tiers | --streams] [--all] [--disk-errors] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
+                let usage = "usage: sim [--seed N] [--first N] [--seeds K] [--steps M] [--roles | [--nodes N] [--tiers | --streams]] [--all] [--disk-errors] [--no-shrink] [--log] [--logs PARTITION] [--controls [--control NAME]]";
                 return Err(format!("`{word}` is not known; {usage}"));
             }
         }
+    }
+    if args.roles && (args.nodes > 1 || args.tiers || args.streams || args.controls) {
+        return Err("--roles has clusters of its own: leave out --nodes, --tiers, --streams and --controls".to_owned());
     }
     Ok(args)
 }
@@ -98,6 +112,7 @@ fn seeds(args: &Args) -> Result<(), String> {
     let mut seen = sim::Seen::default();
     for seed in args.first..args.first + args.seeds {
         let mut options = match args.nodes {
+            _ if args.roles => Options::with_roles(seed, args.steps()),
             nodes if args.tiers => Options::tiered(seed, args.steps(), nodes as usize),
             nodes if args.streams => Options::streams(seed, args.steps(), nodes as usize),
             1 => Options::new(seed, args.steps()),
@@ -130,7 +145,7 @@ fn seeds(args: &Args) -> Result<(), String> {
     let rate = steps as f64 / took.max(1e-9);
     println!("{} seeds, {steps} steps, {took:.1} s, {rate:.0} steps/s", args.seeds);
     println!("{seen:?}");
-    if args.nodes > 1 {
+    if args.is_cluster() {
         sim::BRANCHES.iter().for_each(|branch| println!("{:>9} times {branch:?}", seen.reached.count(*branch)));
     }
     if breaches == 0 { Ok(()) } else { Err(format!("{breaches} of {} seeds have failed", args.seeds)) }

@@ -4,6 +4,11 @@
 use crate::clients::{MOVER, SHARERS};
 use crate::controls::Control;
 use base::SeededRng;
+use std::ops::Range;
+
+/// How many nodes are brokers alone, have both roles, and are controllers alone. There are five, so that each meets
+/// all that the seed decides by its remainders of 2, 3, 4 and 8.
+const LAYOUTS: [(usize, usize, usize); 5] = [(3, 0, 3), (3, 0, 1), (2, 1, 0), (2, 1, 2), (1, 2, 1)];
 
 /// Which faults a run may have.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -49,6 +54,10 @@ pub struct Options {
     pub steps: u64,
     /// The nodes of the cluster.
     pub nodes: usize,
+    /// The first this many nodes are brokers alone.
+    pub brokers_alone: usize,
+    /// The last this many nodes are controllers alone. The nodes in between have both roles.
+    pub controllers_alone: usize,
     /// Faults that may happen.
     pub faults: Faults,
     /// Clients that take part, as a bit each.
@@ -75,7 +84,19 @@ impl Options {
     pub fn new(seed: u64, steps: u64) -> Options {
         let faults = Faults::of(&mut generator(seed, Subject::Faults));
         let clients = clients_of(seed);
-        Options { seed, steps, nodes: 1, faults, clients, tiers: false, streams: false, control: None, logs: None }
+        Options {
+            seed,
+            steps,
+            nodes: 1,
+            brokers_alone: 0,
+            controllers_alone: 0,
+            faults,
+            clients,
+            tiers: false,
+            streams: false,
+            control: None,
+            logs: None,
+        }
     }
 
     /// The run of a seed with several nodes. Faults that damage a disk for good are left to the runs with one.
@@ -86,9 +107,16 @@ impl Options {
         (options.faults.bit_flips, options.faults.absences) = (false, false);
         options
     }
-}
 
-impl Options {
+    /// The run of a seed with three brokers, in which some or all nodes have a single role. The seed picks one
+    /// of five layouts.
+    #[must_use]
+    pub fn with_roles(seed: u64, steps: u64) -> Options {
+        let (brokers_alone, both, controllers_alone) = LAYOUTS[(seed % LAYOUTS.len() as u64) as usize];
+        let nodes = brokers_alone + both + controllers_alone;
+        Options { brokers_alone, controllers_alone, ..Options::cluster(seed, steps, nodes) }
+    }
+
     /// The run of a seed with tiered storage. Faults that damage a disk for good are left to the other runs.
     #[must_use]
     pub fn tiered(seed: u64, steps: u64, nodes: usize) -> Options {
@@ -106,8 +134,18 @@ impl Options {
         Options { streams: true, clients: 0, ..Options::cluster(seed, steps, nodes) }
     }
 
-    /// Whether the first node begins as the only voter of the quorum, and the others join it: a third of the clusters.
-    /// The voters of the others are fixed.
+    /// The machines whose nodes are brokers.
+    pub(crate) fn brokers(&self) -> Range<usize> {
+        0..self.nodes - self.controllers_alone
+    }
+
+    /// The machines whose nodes are controllers.
+    pub(crate) fn controllers(&self) -> Range<usize> {
+        self.brokers_alone..self.nodes
+    }
+
+    /// Whether the first controller begins as the only voter of the quorum, and the others join it: a third of the
+    /// clusters. The voters of the others are fixed.
     pub(crate) fn is_founded(&self) -> bool {
         self.nodes > 1 && self.seed % 3 == 2
     }

@@ -8,6 +8,7 @@ mod faults;
 mod late;
 mod logs;
 mod shares;
+mod sights;
 mod tiers;
 
 pub(crate) use books::LEDGER;
@@ -28,6 +29,7 @@ use crate::routes::Routes;
 use crate::trace::Trace;
 use base::{LeaderEpoch, NodeId, SeededRng};
 use server::TiersOutside;
+use sights::{Sight, Sights};
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
@@ -72,6 +74,7 @@ struct World {
     store: Option<FaultyMemStore>,
     application: Option<Application>,
     model: Model,
+    sights: Sights,
     trace: Trace,
     changes: logs::Changes,
     scheduler: SeededRng,
@@ -160,7 +163,7 @@ fn clients(options: &Options) -> Vec<Box<dyn Client>> {
         all.push(Box::new(Teller::new(number, rng(number))));
     }
     all.push(Box::new(Auditor::new(reader, rng(reader))));
-    all.push(Box::new(Mover::new(options.nodes, rng(MOVER))));
+    all.push(Box::new(Mover::new(options.brokers().len(), rng(MOVER))));
     for number in SHARERS {
         all.push(Box::new(Sharer::new(number, rng(number))));
     }
@@ -192,6 +195,7 @@ impl World {
             store,
             clock,
             model: Model::new(options.nodes),
+            sights: Sights::new(options.nodes),
             trace: Trace::new(),
             changes: logs::Changes::default(),
             scheduler: generator(options.seed, Subject::Scheduler),
@@ -282,35 +286,39 @@ impl World {
             if let Some(left) = self.machines[at].disk.take_cut() {
                 self.trace.note("power cut within", [at as i64, 0, 0, 0]);
                 self.power_cut(at, left);
-            } else {
-                self.look_at(at);
             }
         }
-        if self.is_cluster() {
+        let is_due = self.sights.renew(&self.machines);
+        (0..self.machines.len()).for_each(|at| self.look_at(at, is_due));
+        if self.is_cluster() && is_due {
             self.model.look_at_confirmed();
         }
     }
 
-    fn look_at(&mut self, at: usize) {
+    /// Checks one node; against the others only if `is_due`.
+    fn look_at(&mut self, at: usize, is_due: bool) {
         let machine = &self.machines[at];
-        let Some(node) = &machine.node else { return };
-        let views = node.partitions();
+        let Some((node, sight)) = machine.node.as_ref().zip(self.sights.of(at)) else { return };
+        let Sight { views, quorum, snapshot_end, .. } = sight;
         if let Some(named) = &self.options.logs {
-            self.changes.look(named, self.trace.steps(), at, &views);
+            self.changes.look(named, self.trace.steps(), at, views);
         }
         match self.machines.len() {
-            1 => self.model.look_inside(&views),
+            1 => self.model.look_inside(views),
+            _ if !is_due => {}
             _ => {
-                let quorum = node.quorum();
-                self.model.look_at_replicas(at, &views, &quorum);
-                self.model.look_at_committed(base::NodeId(at as i32 + 1), &views, quorum, machine.snapshot_end());
-                self.model.look_at_candidate(at, node, &views, machine.was_wiped);
+                self.model.look_at_replicas(at, views, quorum);
+                self.model.look_at_committed(base::NodeId(at as i32 + 1), views, quorum.clone(), *snapshot_end);
+                self.model.look_at_candidate(at, node, views, machine.was_wiped);
                 self.model.branches.look_at_metadata(at, node.metadata());
             }
         }
         let is_offline = views.iter().any(|view| view.is_offline);
         if is_offline {
             self.model.seen.offline = 1;
+        }
+        if let Some(reason) = node.halted() {
+            self.model.breach_in_any_case(format!("node {} halts: {reason}", at + 1));
         }
         let failed = node.failed();
         if (is_offline || failed.is_some()) && machine.disk.faults_struck() == 0 && !self.model.is_damaged {

@@ -100,6 +100,17 @@ fn everything_that_must_hold_holds_among_four_and_five_nodes() {
     }
 }
 
+#[test]
+fn everything_that_must_hold_holds_among_nodes_with_different_roles() {
+    let mut seen = Seen::default();
+    for seed in 0..10 {
+        let outcome = run(&Options::with_roles(seed, CLUSTER_STEPS));
+        assert_eq!(outcome.breach, None, "{}\nreplay: cargo xtask sim --roles --seed {seed}", outcome.trace);
+        seen.add(&outcome.seen);
+    }
+    assert!(seen.confirmed > 100 && seen.controllers > 20 && seen.leaders > 100, "{seen:?}");
+}
+
 /// In the first run a log dir failed while a partition was made in it, and the node made a second folder in another
 /// one. In the second, retention went on while the end of the run read a partition.
 #[test]

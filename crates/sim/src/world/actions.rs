@@ -276,6 +276,7 @@ impl World {
             Some(frame) => {
                 self.trace.note("receive", [client as i64, frame.len() as i64, 0, 0]);
                 self.with_client(client, |client, cx| client.answered(cx, &frame));
+                self.sights.note_change();
             }
             None if self.routes[client].is_over() => self.disconnect(client),
             None => {}

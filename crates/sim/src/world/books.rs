@@ -29,7 +29,7 @@ impl World {
         let topic = CreatableTopic {
             name: Cow::Borrowed(LEDGER),
             num_partitions: 2,
-            replication_factor: self.machines.len() as i16,
+            replication_factor: self.options.brokers().len() as i16,
             configs: vec![
                 config("cleanup.policy", "compact".to_owned()),
                 config("min.cleanable.dirty.ratio", "0".to_owned()),

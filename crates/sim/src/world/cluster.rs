@@ -126,7 +126,7 @@ impl World {
             return Some(0);
         }
         let serves = |at: &usize| self.machines[*at].node.as_ref().is_some_and(SteppedNode::is_ready);
-        let ready: Vec<usize> = (0..self.machines.len()).filter(serves).collect();
+        let ready: Vec<usize> = self.options.brokers().filter(serves).collect();
         let at = *ready.get(self.network.below(ready.len().max(1) as u64) as usize)?;
         let asked = self.machines[at].node.as_ref()?;
         let target = Target::of(frame).expect("a client's request can be read");
@@ -185,11 +185,11 @@ impl World {
         }
     }
 
-    /// An operator adds a node that is no voter, or else takes a voter out of the quorum. The answer is lost.
+    /// An operator adds a controller that is no voter, or else takes a voter out of the quorum. The answer is lost.
     pub(super) fn change_voters(&mut self, at: usize) {
         let Some(quorum) = self.machines[at].node.as_ref().map(SteppedNode::quorum) else { return };
         let votes = |at: &usize| quorum.voters.iter().any(|voter| voter.node == NodeId(*at as i32 + 1));
-        let outside = (0..self.machines.len()).find(|at| !votes(at)).filter(|_| self.scheduler.below(4) > 0);
+        let outside = self.options.controllers().find(|at| !votes(at)).filter(|_| self.scheduler.below(4) > 0);
         if let Some((outside, leader)) = outside.zip(quorum.leader_address.as_ref()) {
             return self.add_voter(at, outside, leader);
         }
@@ -223,9 +223,9 @@ impl World {
         self.between.lanes(from).forwarded.ask(leader, outbound, Box::new(drop));
     }
 
-    /// Whether every machine is a voter with the disk that it has now, and the record that says so is committed.
+    /// Whether every controller is a voter with the disk that it has now, and the record that says so is committed.
     pub(super) fn are_all_voters(&self) -> bool {
-        let disks = || self.machines.iter().map(|machine| machine.directory);
+        let disks = || self.machines[self.options.controllers()].iter().map(|machine| machine.directory);
         let mut quorums = self.machines.iter().filter_map(|machine| machine.node.as_ref()).map(SteppedNode::quorum);
         quorums.any(|quorum| {
             let has_all = quorum.voters.iter().map(|voter| voter.directory_id).eq(disks());
@@ -289,6 +289,9 @@ impl World {
             let Some(node) = &machine.node else { return Some(format!("node {} does not run", at + 1)) };
             if !node.is_ready() {
                 return Some(format!("node {} does not serve", at + 1));
+            }
+            if !node.is_registered() {
+                return Some(format!("the metadata lack this start of node {}", at + 1));
             }
             let image = node.metadata();
             for topic in image.topics().iter() {

@@ -45,7 +45,7 @@ impl World {
                 configs: given.collect(),
                 name: Cow::Borrowed(name),
                 num_partitions: partitions,
-                replication_factor: self.machines.len() as i16,
+                replication_factor: self.options.brokers().len() as i16,
                 ..CreatableTopic::default()
             };
             let request = CreateTopicsRequest { topics: vec![topic], timeout_ms: 30_000, ..Default::default() };

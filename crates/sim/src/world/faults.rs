@@ -65,9 +65,10 @@ impl World {
         }
     }
 
-    /// A machine's disk is replaced by an empty one (R47), if the quorum can spare that voter.
+    /// A machine's disk is replaced by an empty one (R47), if the quorum can spare it.
     fn wipe(&mut self, at: usize) {
-        if !self.are_all_voters() {
+        let controllers = self.options.controllers();
+        if controllers.contains(&at) && (controllers.len() < 3 || !self.are_all_voters()) {
             return;
         }
         self.trace.note("wipe", [at as i64, 0, 0, 0]);

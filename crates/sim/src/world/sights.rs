@@ -1,0 +1,81 @@
+//! Keeps the state that each node showed after the last step. Most steps change none of it, and then the checks between
+//! nodes are not repeated: they took four fifths of a run's time.
+
+use crate::machine::Machine;
+use base::Offset;
+use metadata::MetadataImage;
+use quorum::{ReplicaStatus, Status};
+use server::PartitionView;
+use std::sync::Arc;
+
+/// A change is judged twice: a node that is checked later in a round may raise what an earlier one must have.
+const ROUNDS: u8 = 2;
+
+/// All that the model reads of one node.
+pub(super) struct Sight {
+    pub(super) views: Vec<PartitionView>,
+    pub(super) quorum: Status,
+    pub(super) snapshot_end: Offset,
+    image: Arc<MetadataImage>,
+    disk_operations: u64,
+}
+
+/// The sights of all machines; `None` where no node runs.
+pub(super) struct Sights {
+    all: Vec<Option<Sight>>,
+    rounds_due: u8,
+}
+
+impl Sights {
+    pub(super) fn new(machines: usize) -> Sights {
+        Sights { all: (0..machines).map(|_| None).collect(), rounds_due: 0 }
+    }
+
+    pub(super) fn of(&self, at: usize) -> Option<&Sight> {
+        self.all[at].as_ref()
+    }
+
+    /// The model has learnt something that all nodes must be checked against, such as a confirmed record.
+    pub(super) fn note_change(&mut self) {
+        self.rounds_due = ROUNDS;
+    }
+
+    /// Looks at all machines after a step, and returns whether the checks are due.
+    pub(super) fn renew(&mut self, machines: &[Machine]) -> bool {
+        for (at, machine) in machines.iter().enumerate() {
+            let before = self.all[at].take();
+            self.all[at] = Sight::of(machine, before.as_ref());
+            if self.all[at] != before {
+                self.note_change();
+            }
+        }
+        let is_due = self.rounds_due > 0;
+        self.rounds_due = self.rounds_due.saturating_sub(1);
+        is_due
+    }
+}
+
+impl Sight {
+    fn of(machine: &Machine, before: Option<&Sight>) -> Option<Sight> {
+        let node = machine.node.as_ref()?;
+        let (image, disk_operations) = (node.metadata(), machine.disk.operations());
+        // The same image means the same start of the node, and so the same disk.
+        let same =
+            before.filter(|before| Arc::ptr_eq(&before.image, &image) && before.disk_operations == disk_operations);
+        let snapshot_end = same.map_or_else(|| machine.snapshot_end(), |before| before.snapshot_end);
+        Some(Sight { views: node.partitions(), quorum: node.quorum(), snapshot_end, image, disk_operations })
+    }
+}
+
+/// Times, addresses and observers are left out, since no check reads them.
+impl PartialEq for Sight {
+    fn eq(&self, other: &Sight) -> bool {
+        let own = |of: &Status| (of.leader, of.epoch, of.high_watermark, of.log_start, of.log_end);
+        let voter = |of: &ReplicaStatus| (of.node, of.directory_id, of.log_end_offset);
+        Arc::ptr_eq(&self.image, &other.image)
+            && self.snapshot_end == other.snapshot_end
+            && own(&self.quorum) == own(&other.quorum)
+            && self.quorum.voters.iter().map(voter).eq(other.quorum.voters.iter().map(voter))
+            && self.views == other.views
+    }
+}
