@@ -1,9 +1,17 @@
-//! Topics by name or by pattern, wherever a command takes several.
+//! Topics by name or by pattern, wherever a command takes several, and brokers by id.
 
 use crate::output::Failure;
 use base::ErrorCode;
-use client::{Admin, TopicMetadata};
+use client::{Admin, ClusterDescription, TopicMetadata};
 use regex::Regex;
+
+/// Fails unless the cluster has all of these brokers, fenced or not.
+pub(crate) fn brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<(), Failure> {
+    let known: Vec<i32> = cluster.brokers.iter().map(|(node, _)| node.id).collect();
+    let Some(unknown) = named.iter().find(|broker| !known.contains(broker)) else { return Ok(()) };
+    let known = known.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
+    Err(Failure::said(format!("there is no broker {unknown}: the cluster has {known}")))
+}
 
 /// A topic's name, or a pattern of names: a word with a character that no topic's name has.
 #[derive(Debug)]

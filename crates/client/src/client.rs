@@ -8,6 +8,7 @@ use crate::error::{Advertised, Error};
 use crate::metadata::{BrokerNode, ClusterMetadata, TopicMetadata};
 use net::{Channel, ChannelError, ChannelOptions, ResponseFrame};
 use parking_lot::Mutex;
+use protocol::ApiKey;
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use protocol::wire::{Encode, Request};
 use std::borrow::Cow;
@@ -301,6 +302,11 @@ impl Client {
         Err(Error::Unreachable { bootstrap: self.inner.bootstrap.join(","), last })
     }
 
+    /// Lets later admin requests open new connections. A request that was given up would hold them up on the old ones.
+    pub(crate) async fn renew_common_channels(&self) {
+        self.inner.channels.lock().await.retain(|(lane, _), _| *lane != Lane::COMMON);
+    }
+
     /// A connection to the node that admin requests go to.
     ///
     /// # Errors
@@ -347,6 +353,10 @@ impl Client {
         create: bool,
     ) -> Result<Vec<(String, base::ErrorCode)>, Error> {
         let channel = self.any_channel().await?;
+        if channel.broker_versions(ApiKey::Metadata).is_none() && channel.broker_versions(ApiKey::Vote).is_some() {
+            let address = channel.address();
+            return Err(Error::Invalid(format!("{address} is a listener for controllers: name a broker instead")));
+        }
         // Version 4 is the first that can ask without creating topics; every broker since 0.11 has it.
         let version = channel.negotiate::<MetadataRequest<'_>>(4..=i16::MAX)?;
         let named = |name: &&str| MetadataRequestTopic {

@@ -134,8 +134,13 @@ mod tests {
             why: "lacks a replica in sync: broker 3 does not serve".to_owned(),
             cure: "start broker 3".to_owned(),
         };
-        let health =
-            |count| Health { faults: (0..count).map(fault).collect(), brokers: 2, topics: 1, partitions: count };
+        let health = |count| Health {
+            faults: (0..count).map(fault).collect(),
+            brokers: 2,
+            topics: 1,
+            partitions: count,
+            quorum: None,
+        };
         assert_eq!(faults(&health(3)).len(), 3);
         let told = faults(&health(100));
         assert_eq!((told.len(), told[0]["about"].as_str()), (1, Some("rides-0 and 99 more")));

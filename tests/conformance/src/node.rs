@@ -42,7 +42,8 @@ pub struct Plan {
     through: Vec<String>,
     /// Where clients connect.
     pub port: u16,
-    controller_port: u16,
+    /// Where controllers connect.
+    pub controller_port: u16,
     /// Where clients are told to connect, when that is not `port`.
     advertised: Option<u16>,
     /// server.properties, for Kafka always, for Thalweg when [`Plan::configured`].

@@ -28,6 +28,7 @@ mod http;
 mod lags;
 mod limits;
 mod login;
+mod mistakes;
 mod monitoring;
 mod mutants;
 mod observe;
@@ -140,6 +141,14 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("a_demo_loses_nothing_when_a_node_is_killed", commands::demo_of_several_nodes),
     ("our_commands_move_replicas_and_tell_of_a_missing_node", cluster_commands::work),
     ("kafkas_tools_change_a_cluster", cluster_tools::work),
+    ("mistake_a_second_broker_of_one_id_gives_up", mistakes::id_twice),
+    ("mistake_a_node_of_another_cluster_gives_up", mistakes::other_cluster),
+    ("mistake_r14_a_broker_ends_when_the_controller_has_lost_the_metadata", mistakes::controller_formatted_anew),
+    ("mistake_one_voter_is_not_made_three_at_once", mistakes::three_voters_at_once),
+    ("mistake_a_second_controller_of_one_id_is_named", mistakes::controller_id_twice),
+    ("mistake_a_voter_does_not_start_as_a_broker_alone", mistakes::voter_without_its_role),
+    ("mistake_commands_refuse_the_wrong_nodes", mistakes::wrong_nodes),
+    ("mistake_absent_nodes_are_named", mistakes::absent_nodes),
     ("a_kafka_cluster_is_taken_over_and_given_back_under_load", takeover::and_return_under_load),
     ("consumers_read_from_the_replica_in_their_rack", cluster::reads_by_rack),
     ("a_signal_ends_a_demo_and_its_folder", commands::demo_is_stopped),

@@ -217,13 +217,18 @@ pub(crate) async fn run(command: Cluster) -> Result<(), Failure> {
             controllers::add(&admin, controller, at.as_deref(), format).await
         }
         Cluster::RemoveController { controller, .. } => controllers::remove(&admin, controller, format).await,
-        Cluster::Unregister { broker, .. } => {
-            admin.unregister_broker(broker).await?;
-            match format {
-                Format::Json => output::json(&json!({"broker": broker, "unregistered": true})),
-                Format::Text => output::line(format_args!("broker {broker} is no part of the cluster any more")),
-            }
-        }
+        Cluster::Unregister { broker, .. } => unregister(&admin, broker, format).await,
+    }
+}
+
+async fn unregister(admin: &Admin, broker: i32, format: Format) -> Result<(), Failure> {
+    if admin.describe_cluster().await?.brokers.iter().any(|(node, is_fenced)| node.id == broker && !is_fenced) {
+        return Err(Failure::said(format!("broker {broker} still serves: drain it and stop it first")));
+    }
+    admin.unregister_broker(broker).await?;
+    match format {
+        Format::Json => output::json(&json!({"broker": broker, "unregistered": true})),
+        Format::Text => output::line(format_args!("broker {broker} is no part of the cluster any more")),
     }
 }
 

@@ -77,7 +77,9 @@ async fn cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failu
     let is_reached = findings.is_empty();
     let health = admin.health().await?;
     findings.extend(health.faults.into_iter().map(|fault| Finding::error(fault.about, fault.why, fault.cure)));
-    findings.extend(clock(&admin).await?);
+    if health.quorum.is_some() {
+        findings.extend(clock(&admin).await?);
+    }
     // A broker that cannot be reached cannot be asked either.
     if is_reached {
         findings.extend(disks(&admin).await?);
@@ -89,10 +91,7 @@ async fn cluster(client: &Client, bootstrap: &str) -> Result<Vec<Finding>, Failu
 /// The active controller tells its own time as that of its last fetch.
 async fn clock(admin: &Admin) -> Result<Option<Finding>, Failure> {
     let asked = now_millis();
-    let quorum = match admin.describe_quorum().await {
-        Err(error) if error.is_unsupported() => return Ok(None),
-        quorum => quorum?,
-    };
+    let quorum = admin.describe_quorum().await?;
     let answered = now_millis();
     let leader = quorum.voters.iter().find(|voter| voter.node_id == quorum.leader_id && voter.last_fetch_ms > 0);
     let Some(leader) = leader else { return Ok(None) };

@@ -4,7 +4,10 @@ use super::{Admin, QuorumDescription};
 use crate::error::Error;
 use crate::metadata::PartitionMetadata;
 use std::collections::BTreeSet;
+use std::time::Duration;
 
+/// A broker keeps DescribeQuorum waiting while it has no controller. An election takes less than this.
+const QUORUM_WAIT: Duration = Duration::from_secs(5);
 /// A controller that has not caught up for so long is told of. A healthy one fetches twice a second.
 const LAG_MAX_MS: i64 = 3_000;
 
@@ -19,6 +22,18 @@ pub struct Fault {
     pub cure: String,
 }
 
+impl Fault {
+    /// The fault of a cluster whose metadata cannot change.
+    #[must_use]
+    pub fn no_active_controller() -> Fault {
+        Fault {
+            about: "controllers".to_owned(),
+            why: "no majority of them is reached, so the state of brokers and partitions may be out of date".to_owned(),
+            cure: "start them; the log of each node names those that it cannot reach".to_owned(),
+        }
+    }
+}
+
 /// All faults of a cluster, and its size.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Health {
@@ -30,6 +45,8 @@ pub struct Health {
     pub topics: usize,
     /// How many partitions they have.
     pub partitions: usize,
+    /// The metadata quorum; `None` without an active controller, and before Kafka 3.3.
+    pub quorum: Option<QuorumDescription>,
 }
 
 impl Admin {
@@ -48,11 +65,17 @@ impl Admin {
             cure: format!("start it; when it is gone for good, `thalweg cluster drain {} --execute`", node.id),
         });
         let mut faults: Vec<Fault> = fenced.collect();
-        match self.describe_quorum().await {
+        let quorum = match tokio::time::timeout(QUORUM_WAIT, self.describe_quorum()).await {
             // Before Kafka 3.3 there was none to be asked.
-            Err(error) if error.is_unsupported() => {}
-            quorum => faults.extend(lagging(&quorum?)),
-        }
+            Ok(Err(error)) if error.is_unsupported() => None,
+            Ok(Err(Error::Deadline { .. })) | Err(_) => {
+                self.client.renew_common_channels().await;
+                faults.push(Fault::no_active_controller());
+                None
+            }
+            Ok(quorum) => Some(quorum?),
+        };
+        faults.extend(quorum.iter().flat_map(lagging));
         let mut partitions = 0;
         for topic in &topics {
             partitions += topic.partitions.len();
@@ -63,7 +86,7 @@ impl Admin {
             });
             faults.extend(wrong);
         }
-        Ok(Health { faults, brokers: serving.len(), topics: topics.len(), partitions })
+        Ok(Health { faults, brokers: serving.len(), topics: topics.len(), partitions, quorum })
     }
 }
 
@@ -74,7 +97,7 @@ fn lagging(quorum: &QuorumDescription) -> Vec<Fault> {
         Fault { about, why, cure }
     };
     if quorum.leader_id < 0 {
-        return vec![fault("controllers".to_owned(), "no majority of them is reached".to_owned())];
+        return vec![Fault::no_active_controller()];
     }
     let newest = quorum.voters.iter().map(|voter| voter.last_caught_up_ms).max().unwrap_or(0);
     let behind = quorum.voters.iter().filter(|voter| newest - voter.last_caught_up_ms > LAG_MAX_MS);

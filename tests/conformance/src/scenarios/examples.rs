@@ -25,7 +25,9 @@ const THERE: [&str; 10] = [
 /// The answer to clients that may be anybody.
 const NO_LOGIN: &str = "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED";
 /// Examples that need another cluster, and the answer of this one: it has one node, and nobody logs in.
-const REFUSED: [(&str, &str); 10] = [
+const REFUSED: [(&str, &str); 12] = [
+    ("thalweg cluster drain 3", "there is no broker 3"),
+    ("thalweg cluster drain 3 --execute", "there is no broker 3"),
     ("thalweg topic undelete rides", "there is a topic rides"),
     ("thalweg cluster unregister 3", "BROKER_ID_NOT_REGISTERED"),
     ("thalweg cluster add-controller 4", "node 4 does not copy the metadata"),

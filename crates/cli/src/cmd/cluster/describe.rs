@@ -12,11 +12,12 @@ use serde_json::{Value, json};
 use std::collections::BTreeSet;
 
 pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
+    let health = if_told(admin.health().await)?;
     let described = Described {
         cluster: admin.describe_cluster().await?,
         features: admin.features().await?,
-        quorum: if_told(admin.describe_quorum().await)?,
-        health: if_told(admin.health().await)?,
+        quorum: health.as_ref().and_then(|health| health.quorum.clone()),
+        health,
     };
     match format {
         Format::Json => output::json(&described.as_json()),
@@ -24,7 +25,7 @@ pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
     }
 }
 
-/// A cluster with ZooKeeper, or before Kafka 3.3, has no quorum to describe; others ask for the right to.
+/// `None` if the cluster is too old for the request, or the user lacks the right to it.
 fn if_told<T>(answer: Result<T, client::Error>) -> Result<Option<T>, client::Error> {
     match answer {
         Err(error) if error.is_unsupported() => Ok(None),
@@ -112,6 +113,10 @@ impl Described {
         output::table(&["NODE", "ROLES", "ADDRESS", "RACK", "METADATA LAG", "STATE"], &rows)?;
         output::line("")?;
         self.quorum.iter().try_for_each(print_quorum)?;
+        let leaderless = Fault::no_active_controller();
+        if self.health.as_ref().is_some_and(|health| health.faults.contains(&leaderless)) {
+            output::line(format_args!("{}: {}", leaderless.about, leaderless.why))?;
+        }
         match &self.health {
             Some(health) => print_under_replicated(health)?,
             None => output::line("controllers, lag and under-replicated partitions need Describe on the cluster")?,

@@ -11,7 +11,7 @@ pub(super) const SHOWN_MAX: usize = 50;
 /// Succeeds when every broker serves, every partition has a leader and all of its replicas, and the controllers keep
 /// up.
 pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
-    let Health { faults, brokers, topics, partitions } = admin.health().await?;
+    let Health { faults, brokers, topics, partitions, .. } = admin.health().await?;
     let summary = format!("{brokers} brokers, {topics} topics, {partitions} partitions");
     if format == Format::Json {
         let told: Vec<_> =

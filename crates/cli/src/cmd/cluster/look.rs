@@ -1,22 +1,19 @@
 //! Commands that only look at a cluster: log dirs, the metadata quorum, APIs, features.
 
+use crate::names;
 use crate::options::Format;
 use crate::output::{self, Failure, size};
 use crate::time::{format_millis, now_millis};
-use client::{Admin, LogDirDescription, QuorumDescription, QuorumReplica, ServedApi};
+use client::{Admin, ClusterDescription, LogDirDescription, QuorumDescription, QuorumReplica, ServedApi};
 use metadata::{METADATA_VERSION, MetadataVersion};
 use serde_json::json;
 use std::collections::BTreeMap;
 
 /// `thalweg cluster log-dirs`: of these brokers, or of all.
 pub(super) async fn log_dirs(admin: &Admin, brokers: &[i32], replicas: bool, format: Format) -> Result<(), Failure> {
-    let known: Vec<i32> = admin.describe_cluster().await?.brokers.iter().map(|(node, _)| node.id).collect();
-    if let Some(unknown) = brokers.iter().find(|broker| !known.contains(broker)) {
-        let known = known.iter().map(i32::to_string).collect::<Vec<_>>().join(", ");
-        return Err(Failure::said(format!("there is no broker {unknown}: the cluster has {known}")));
-    }
+    let brokers = serving(&admin.describe_cluster().await?, brokers)?;
     let (mut dirs, mut rows) = (Vec::new(), Vec::new());
-    for broker in if brokers.is_empty() { &known } else { brokers } {
+    for broker in &brokers {
         for dir in admin.describe_log_dirs(*broker).await? {
             if format == Format::Json {
                 output::json(&log_dir_as_json(*broker, &dir))?;
@@ -45,6 +42,20 @@ pub(super) async fn log_dirs(admin: &Admin, brokers: &[i32], replicas: bool, for
         output::table(&["BROKER", "TOPIC", "PARTITION", "SIZE", "BEHIND"], &rows)?;
     }
     Ok(())
+}
+
+/// The brokers that are `named`, or without names all that serve. A fenced one cannot be asked.
+fn serving(cluster: &ClusterDescription, named: &[i32]) -> Result<Vec<i32>, Failure> {
+    names::brokers(cluster, named)?;
+    let mut serving = Vec::new();
+    for (node, is_fenced) in cluster.brokers.iter().filter(|(node, _)| named.is_empty() || named.contains(&node.id)) {
+        match (is_fenced, named.is_empty()) {
+            (false, _) => serving.push(node.id),
+            (true, true) => eprintln!("thalweg: broker {} does not serve, and is left out", node.id),
+            (true, false) => return Err(Failure::said(format!("broker {} does not serve: start it", node.id))),
+        }
+    }
+    Ok(serving)
 }
 
 fn log_dir_as_json(broker: i32, dir: &LogDirDescription) -> serde_json::Value {

@@ -20,6 +20,14 @@ pub(super) enum Aim {
 /// Shows the plan, and carries it out with `execute`.
 pub(super) async fn plan(admin: &Admin, aim: &Aim, execute: bool, format: Format) -> Result<(), Failure> {
     let (spots, brokers) = admin.places().await?;
+    let named = match aim {
+        // A broker that was unregistered may still have replicas.
+        Aim::Drain(node) if spots.iter().any(|spot| spot.replicas.contains(node)) => &[],
+        Aim::Drain(node) => std::slice::from_ref(node),
+        Aim::Balance => &[],
+        Aim::Place { to, .. } => to.as_slice(),
+    };
+    names::brokers(&admin.describe_cluster().await?, named)?;
     let moves = match aim {
         Aim::Drain(node) => drained(&spots, &brokers, *node).map_err(Failure::said)?,
         Aim::Balance => balanced(&spots, &brokers),
@@ -34,6 +42,9 @@ pub(super) async fn plan(admin: &Admin, aim: &Aim, execute: bool, format: Format
 }
 
 fn placed(spots: &[Spot], topic: &str, partition: Option<i32>, to: &[i32]) -> Result<Vec<Move>, Failure> {
+    if let Some((_, twice)) = to.iter().enumerate().find(|(at, broker)| to[..*at].contains(broker)) {
+        return Err(Failure::said(format!("--to names broker {twice} twice: each replica needs a broker of its own")));
+    }
     let is_asked = |spot: &&Spot| spot.topic == topic && partition.is_none_or(|partition| partition == spot.partition);
     let asked: Vec<&Spot> = spots.iter().filter(is_asked).collect();
     if asked.is_empty() {
