@@ -16,6 +16,7 @@ mod cluster {
     mod shares;
     mod stale;
     mod streams;
+    mod tapped;
     mod tiers;
     mod tokens;
     mod transactions;

@@ -1,6 +1,7 @@
 //! Controllers that fall behind, move and go for good, as DescribeQuorum shows them (KIP-836, KIP-853).
 
 use super::nodes::{Cluster, Quorum, until};
+use super::tapped::{Lost, run_tapped};
 use super::voters::{ids, quorum, until_voters_are};
 use base::{ErrorCode, NodeId};
 use client::{Admin, Client, NewTopic, QuorumDescription, QuorumReplica};
@@ -17,18 +18,25 @@ async fn three_voters(name: &str, nodes: i32) -> (Cluster, Admin) {
     let cluster = Cluster::of(name, nodes, Quorum::Founded, &STEADY);
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
-    let all: Vec<i32> = (1..=nodes).collect();
-    until("all controllers are registered", async || quorum(&admin).await.controllers.keys().eq(&all)).await;
-    for node in [2, 3] {
-        let votes = async || {
-            let now = quorum(&admin).await;
-            ids(&now.voters).contains(&node)
-                || admin.add_controller(&replica(&now, node), &now.controllers[&node]).await.is_ok()
-        };
-        until("the controller becomes a voter", votes).await;
-    }
+    until_registered(&admin, nodes).await;
+    make_voter(&admin, 2).await;
+    make_voter(&admin, 3).await;
     until_voters_are(&admin, &[1, 2, 3]).await;
     (cluster, admin)
+}
+
+async fn until_registered(admin: &Admin, nodes: i32) {
+    let all: Vec<i32> = (1..=nodes).collect();
+    until("all controllers are registered", async || quorum(admin).await.controllers.keys().eq(&all)).await;
+}
+
+async fn make_voter(admin: &Admin, node: i32) {
+    let votes = async || {
+        let now = quorum(admin).await;
+        ids(&now.voters).contains(&node)
+            || admin.add_controller(&replica(&now, node), &now.controllers[&node]).await.is_ok()
+    };
+    until("the controller becomes a voter", votes).await;
 }
 
 fn replica(quorum: &QuorumDescription, node: i32) -> QuorumReplica {
@@ -82,9 +90,8 @@ async fn a_voter_comes_back_at_another_port_and_is_unregistered_when_it_has_gone
     until("the new port is told", async || quorum(&admin).await.controllers[&3][0].port == port).await;
     // The controller's registration has the port too, so only the log shows that UpdateRaftVoter was heard.
     let moved = quorum(&admin).await;
-    let record = voters_record(&moved);
-    let is_copied = async || cluster.bytes_of(2, METADATA_LOG).windows(record.len()).any(|bytes| bytes == record);
-    until("the record of the voters has the new port", is_copied).await;
+    let record = voters_record(&moved, &[1, 2, 3]);
+    until("the record of the voters has the new port", async || has_record(&cluster, 2, &record)).await;
 
     cluster.stop(3).await;
     let is_removed = async || {
@@ -98,8 +105,35 @@ async fn a_voter_comes_back_at_another_port_and_is_unregistered_when_it_has_gone
     assert_eq!(unregister(admin.client(), 3).await, ErrorCode::ControllerIdNotRegistered.code());
 }
 
-/// The value of the control record that names these voters with these endpoints.
-fn voters_record(quorum: &QuorumDescription) -> Vec<u8> {
+/// One of the two that are left does not know that node 3 votes, and a majority needs both of them.
+#[tokio::test]
+async fn a_leader_is_elected_though_a_voter_lacks_the_last_change_of_voters() {
+    for lacks_it in [2, 3] {
+        let mut cluster = Cluster::of(&format!("lacks-voters-{lacks_it}"), 3, Quorum::Founded, &STEADY);
+        cluster.wait_ready().await;
+        cluster.stop(lacks_it).await;
+        let lane = run_tapped(&mut cluster, lacks_it);
+        cluster.wait_ready().await;
+        let admin = Admin::new(crate::client(&cluster).await);
+        until_registered(&admin, 3).await;
+        make_voter(&admin, 2).await;
+        let record = voters_record(&quorum(&admin).await, &[1, 2, 3]);
+        lane.lose(Lost::With(record.clone()));
+        make_voter(&admin, 3).await;
+        until_voters_are(&admin, &[1, 2, 3]).await;
+        cluster.kill(1).await;
+        assert_eq!([2, 3].map(|node| has_record(&cluster, node, &record)), [lacks_it != 2, lacks_it != 3]);
+        lane.lose(Lost::Nothing);
+        until("another one leads", async || admin.describe_quorum().await.is_ok_and(|now| now.leader_id > 1)).await;
+    }
+}
+
+fn has_record(cluster: &Cluster, node: usize, record: &[u8]) -> bool {
+    cluster.bytes_of(node, METADATA_LOG).windows(record.len()).any(|bytes| bytes == record)
+}
+
+/// The value of the control record that names these nodes as voters, with the endpoints that `quorum` tells.
+fn voters_record(quorum: &QuorumDescription, nodes: &[i32]) -> Vec<u8> {
     let voter = |node: i32| {
         let at = quorum.controllers[&node][0].clone();
         Voter {
@@ -110,7 +144,7 @@ fn voters_record(quorum: &QuorumDescription) -> Vec<u8> {
             kraft_version_max: 1,
         }
     };
-    Voters { voters: ids(&quorum.voters).into_iter().map(voter).collect() }.encode()
+    Voters { voters: nodes.iter().copied().map(voter).collect() }.encode()
 }
 
 async fn unregister(client: &Client, controller_id: i32) -> i16 {

@@ -1,11 +1,10 @@
 //! A node serves clients but hears no news: what it still believes must not reach them as fact.
 
 use super::nodes::{Cluster, until};
+use super::tapped::{Lost, Tapped, run_tapped};
 use crate::produce;
 use base::ErrorCode;
 use client::{Acks, Admin, Client, ClientOptions, CommittedOffset, Lane, NewTopic, Producer, ProducerOptions, ToSend};
-use net::{Address, Answered, Gone, Outbound, PeerError, Peers, SocketPeers, Watch};
-use parking_lot::Mutex;
 use protocol::ApiKey;
 use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -13,51 +12,10 @@ use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteR
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use protocol::wire::{Encode, Writer};
-use server::{Environment, Lanes};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
-use tokio::sync::mpsc;
 
 const OFFSETS: &str = "__consumer_offsets";
-
-/// A lane that remembers whom it has asked, and can lose the answers to its fetches.
-#[derive(Debug)]
-struct Tapped {
-    sockets: Arc<SocketPeers>,
-    asked: Mutex<BTreeSet<String>>,
-    is_deaf: Arc<AtomicBool>,
-    trap: Arc<Mutex<Option<Trap>>>,
-}
-
-/// Hands the next request of an API to the test instead of sending it.
-type Trap = (ApiKey, mpsc::Sender<Answered>);
-
-impl Tapped {
-    fn catch_next(&self, key: ApiKey) -> mpsc::Receiver<Answered> {
-        let (sender, caught) = mpsc::channel(1);
-        *self.trap.lock() = Some((key, sender));
-        caught
-    }
-}
-
-impl Peers for Tapped {
-    fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
-        self.asked.lock().insert(to.to_string());
-        if let Some((_, test)) = self.trap.lock().take_if(|(key, _)| *key == request.key) {
-            return test.try_send(answered).expect("the test waits for it");
-        }
-        let (is_fetch, is_deaf) = (request.key == ApiKey::Fetch, Arc::clone(&self.is_deaf));
-        let pass = move |outcome| {
-            answered(if is_fetch && is_deaf.load(Ordering::SeqCst) { Err(PeerError::Silent) } else { outcome });
-        };
-        self.sockets.ask(to, request, Box::new(pass));
-    }
-
-    fn watch(&self, address: &Address, gone: Gone) -> Watch {
-        self.sockets.watch(address, gone)
-    }
-}
 
 /// Three brokers, of which node 1 is the only controller and node 3 is tapped.
 async fn begin(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Admin, Arc<Tapped>) {
@@ -69,31 +27,6 @@ async fn begin(name: &str, configs: &[(&'static str, &'static str)]) -> (Cluster
     cluster.wait_ready().await;
     let admin = Admin::new(crate::client(&cluster).await);
     (cluster, admin, lane)
-}
-
-/// Starts a node with tapped lanes. Returns the one to the quorum; its faults hold for all of them.
-fn run_tapped(cluster: &mut Cluster, node: i32) -> Arc<Tapped> {
-    let sockets = SocketPeers::on_demand(node.to_string(), None);
-    let (is_deaf, trap) = (Arc::default(), Arc::default());
-    let lane = || {
-        let sockets = sockets.beside(node.to_string(), None);
-        Arc::new(Tapped { sockets, asked: Mutex::default(), is_deaf: Arc::clone(&is_deaf), trap: Arc::clone(&trap) })
-    };
-    let quorum = lane();
-    let lanes = Lanes {
-        quorum: Arc::clone(&quorum) as _,
-        controller: lane(),
-        forwarded: lane(),
-        replicas: lane(),
-        transactions: lane(),
-        markers: lane(),
-        shares: lane(),
-        observation: lane(),
-        signs: lane(),
-        epochs: lane(),
-    };
-    cluster.run_in(node, Environment { lanes: Some(lanes), ..Environment::real() });
-    quorum
 }
 
 async fn make(admin: &Admin, name: &str, replicas: &[i32]) {
@@ -136,7 +69,7 @@ async fn depose_node_3(name: &str, before: &[i32], after: &[i32]) {
     commit(&admin, 5).await;
     assert_eq!(committed_at(admin.client(), 3, true).await, Ok(5));
 
-    lane.is_deaf.store(true, Ordering::SeqCst);
+    lane.lose(Lost::All);
     // A new replica cannot copy from node 3, which does not know of it. So node 3 leaves first.
     for replicas in [&before[1..], after] {
         let refused = admin.reassign(&[(OFFSETS.to_owned(), 0, Some(replicas.to_vec()))]).await.expect("an answer");
@@ -180,10 +113,10 @@ async fn i11_the_low_watermark_is_the_lowest_log_start_in_the_isr() {
     let producer = Producer::new(admin.client().clone(), ProducerOptions::default()).await.expect("a producer");
     produce(&producer, "t", 0..9).await;
     assert_eq!(admin.delete_records("t", 0, 2).await.expect("both replicas delete"), 2);
-    lane.is_deaf.store(true, Ordering::SeqCst);
+    lane.lose(Lost::All);
     assert_eq!(delete_before(admin.client(), 7).await, (ErrorCode::RequestTimedOut.code(), -1));
     assert_eq!(delete_before(admin.client(), 1).await, (0, 2));
-    lane.is_deaf.store(false, Ordering::SeqCst);
+    lane.lose(Lost::Nothing);
     until("node 3 has deleted them too", async || delete_before(admin.client(), 1).await == (0, 7)).await;
 }
 
@@ -200,7 +133,7 @@ async fn i5_a_follower_keeps_no_uncommitted_records_below_the_leaders_log_start(
         make(&admin, topic, &[2, 3]).await;
         produce(&producer, topic, 0..1).await;
     }
-    lane.is_deaf.store(true, Ordering::SeqCst);
+    lane.lose(Lost::All);
     for (topic, uncommitted) in topics {
         for value in 100..100 + uncommitted {
             let written = || cluster.log_bytes(2, &format!("{topic}-0"));
@@ -210,7 +143,7 @@ async fn i5_a_follower_keeps_no_uncommitted_records_below_the_leaders_log_start(
         }
     }
     cluster.kill(2).await;
-    lane.is_deaf.store(false, Ordering::SeqCst);
+    lane.lose(Lost::Nothing);
     for (topic, _) in topics {
         // Only an active segment of 1 MiB or more is removed with its records.
         let value = vec![0; 600_000];
@@ -242,7 +175,7 @@ async fn signs_of_life_are_not_asked_for_with_the_settings_of_the_controllers() 
     let brokers: Vec<String> = cluster.bootstrap().split(',').map(str::to_owned).collect();
     let client = Client::connect(&brokers[2], ClientOptions::default()).await.expect("node 3 answers");
     until("it lists all brokers", async || client.refresh_all().await.is_ok_and(|all| all.brokers.len() == 3)).await;
-    let asked = lane.asked.lock().clone();
+    let asked = lane.asked();
     assert!(!asked.is_empty() && brokers.iter().all(|broker| !asked.contains(broker)), "{asked:?}");
 }
 
@@ -314,10 +247,10 @@ async fn r44_a_follower_shows_consumers_nothing_beyond_its_high_watermark() {
         (data.error_code, data.records.len() as u64)
     };
     // Node 3 stays in the ISR and copies nothing, so nothing is committed.
-    lane.is_deaf.store(true, Ordering::SeqCst);
+    lane.lose(Lost::All);
     produce(&producer, "t", 0..1).await;
     until("node 2 has the record", async || cluster.log_bytes(2, "t-0") > 0).await;
     assert_eq!(shown().await, (0, 0));
-    lane.is_deaf.store(false, Ordering::SeqCst);
+    lane.lose(Lost::Nothing);
     until("node 2 shows it", async || shown().await == (0, cluster.log_bytes(2, "t-0"))).await;
 }

@@ -2,22 +2,31 @@
 
 use super::nodes::{Cluster, Quorum, until};
 use crate::{begin, client, consume, make, produce};
-use client::{Admin, QuorumDescription};
+use client::{Admin, QuorumDescription, QuorumReplica};
 use std::collections::BTreeMap;
 
 pub(crate) async fn quorum(admin: &Admin) -> QuorumDescription {
     admin.describe_quorum().await.expect("the quorum has a leader")
 }
 
-pub(crate) fn ids(replicas: &[client::QuorumReplica]) -> Vec<i32> {
+pub(crate) fn ids(replicas: &[QuorumReplica]) -> Vec<i32> {
     let mut ids: Vec<i32> = replicas.iter().map(|replica| replica.node_id).collect();
     ids.sort_unstable();
     ids
 }
 
 pub(crate) async fn until_voters_are(admin: &Admin, expected: &[i32]) {
-    let are_as_expected = async || admin.describe_quorum().await.is_ok_and(|quorum| ids(&quorum.voters) == expected);
-    until(&format!("the voters are {expected:?}"), are_as_expected).await;
+    until_committed(admin, &format!("the voters are {expected:?}"), |voters| ids(voters) == expected).await;
+}
+
+/// Waits until the voters are as expected, and the record that says so is committed. DescribeQuorum shows a change as
+/// soon as the leader has appended it, and the change is lost with a leader that dies then.
+async fn until_committed(admin: &Admin, what: &str, are_expected: impl Fn(&[QuorumReplica]) -> bool) {
+    let is_so = |quorum: QuorumDescription| {
+        let is_committed = quorum.voters.iter().all(|voter| voter.log_end_offset <= quorum.high_watermark);
+        is_committed && are_expected(&quorum.voters)
+    };
+    until(what, async || admin.describe_quorum().await.is_ok_and(&is_so)).await;
 }
 
 #[tokio::test]
@@ -130,13 +139,8 @@ async fn controllers_join_by_themselves_and_with_a_new_disk_again() {
     let lost = quorum(&admin).await.voters.into_iter().find(|voter| voter.node_id == 3).expect("it is a voter still");
     cluster.replace_disk(3);
     cluster.run(3);
-    let has_new_disk = async || {
-        let now = admin.describe_quorum().await;
-        now.is_ok_and(|now| {
-            now.voters.iter().any(|voter| voter.node_id == 3 && voter.directory_id != lost.directory_id)
-        })
-    };
-    until("node 3 votes with its new disk", has_new_disk).await;
+    let has_new_disk = |voter: &QuorumReplica| voter.node_id == 3 && voter.directory_id != lost.directory_id;
+    until_committed(&admin, "node 3 votes with its new disk", |voters| voters.iter().any(has_new_disk)).await;
     cluster.wait_ready().await;
     // Now the new disk's vote is needed.
     cluster.kill(1).await;

@@ -1,0 +1,103 @@
+//! A node's ways to other nodes, on which a test can see, catch and lose messages.
+
+use super::nodes::Cluster;
+use net::{Address, Answered, Gone, Outbound, PeerError, Peers, ResponseBody, SocketPeers, Watch};
+use parking_lot::Mutex;
+use protocol::ApiKey;
+use server::{Environment, Lanes};
+use std::collections::BTreeSet;
+use std::sync::Arc;
+use tokio::sync::mpsc;
+
+/// A lane that remembers whom it has asked, and can lose the answers to its fetches.
+#[derive(Debug)]
+pub(crate) struct Tapped {
+    sockets: Arc<SocketPeers>,
+    asked: Mutex<BTreeSet<String>>,
+    lost: Arc<Mutex<Lost>>,
+    trap: Arc<Mutex<Option<Trap>>>,
+}
+
+/// The answers to fetches that do not arrive.
+#[derive(Debug, Default)]
+pub(crate) enum Lost {
+    #[default]
+    Nothing,
+    All,
+    /// Those that hold these bytes.
+    With(Vec<u8>),
+}
+
+/// Hands the next request of an API to the test instead of sending it.
+type Trap = (ApiKey, mpsc::Sender<Answered>);
+
+/// Starts a node with tapped lanes. Returns the one to the quorum; its faults hold for all of them.
+pub(crate) fn run_tapped(cluster: &mut Cluster, node: i32) -> Arc<Tapped> {
+    let sockets = SocketPeers::on_demand(node.to_string(), None);
+    let (lost, trap) = (Arc::default(), Arc::default());
+    let lane = || {
+        let sockets = sockets.beside(node.to_string(), None);
+        Arc::new(Tapped { sockets, asked: Mutex::default(), lost: Arc::clone(&lost), trap: Arc::clone(&trap) })
+    };
+    let quorum = lane();
+    let lanes = Lanes {
+        quorum: Arc::clone(&quorum) as _,
+        controller: lane(),
+        forwarded: lane(),
+        replicas: lane(),
+        transactions: lane(),
+        markers: lane(),
+        shares: lane(),
+        observation: lane(),
+        signs: lane(),
+        epochs: lane(),
+    };
+    cluster.run_in(node, Environment { lanes: Some(lanes), ..Environment::real() });
+    quorum
+}
+
+impl Tapped {
+    pub(crate) fn catch_next(&self, key: ApiKey) -> mpsc::Receiver<Answered> {
+        let (sender, caught) = mpsc::channel(1);
+        *self.trap.lock() = Some((key, sender));
+        caught
+    }
+
+    pub(crate) fn lose(&self, lost: Lost) {
+        *self.lost.lock() = lost;
+    }
+
+    /// The addresses that this lane has sent requests to.
+    pub(crate) fn asked(&self) -> BTreeSet<String> {
+        self.asked.lock().clone()
+    }
+}
+
+impl Lost {
+    fn includes(&self, outcome: &Result<ResponseBody, PeerError>) -> bool {
+        match self {
+            Lost::Nothing => false,
+            Lost::All => true,
+            Lost::With(bytes) => outcome.as_ref().is_ok_and(|body| body.windows(bytes.len()).any(|part| part == bytes)),
+        }
+    }
+}
+
+impl Peers for Tapped {
+    fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
+        self.asked.lock().insert(to.to_string());
+        if let Some((_, test)) = self.trap.lock().take_if(|(key, _)| *key == request.key) {
+            return test.try_send(answered).expect("the test waits for it");
+        }
+        let (is_fetch, lost) = (request.key == ApiKey::Fetch, Arc::clone(&self.lost));
+        let pass = move |outcome| {
+            let is_lost = is_fetch && lost.lock().includes(&outcome);
+            answered(if is_lost { Err(PeerError::Silent) } else { outcome });
+        };
+        self.sockets.ask(to, request, Box::new(pass));
+    }
+
+    fn watch(&self, address: &Address, gone: Gone) -> Watch {
+        self.sockets.watch(address, gone)
+    }
+}
