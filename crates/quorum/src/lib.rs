@@ -215,6 +215,8 @@ impl MetadataQuorum {
         &self,
         decide: impl FnOnce(&mut Controller, Offset) -> Result<Decision<R>, Refusal>,
     ) -> Result<(R, Awaited), Refusal> {
+        // Event loops call this, and a voter holds the lock while it writes its vote.
+        self.check_decides(self.is_active())?;
         let mut inner = self.inner.lock();
         let reply = self.decide(&mut inner, decide)?;
         // Also a reply without records may rest on records that are not committed yet.
@@ -283,12 +285,24 @@ impl MetadataQuorum {
         self.if_active(self.submit(remove).map(drop))
     }
 
-    /// Holds the elections that `elect` decides on: [`Controller::balance`] or [`Controller::elect_unclean`]. Does
-    /// nothing where the controller is not active.
+    /// Lets preferred leaders lead again. Does nothing where the controller is not active.
     ///
     /// # Errors
     /// When the metadata log has failed.
-    pub fn hold_elections(&self, elect: fn(&Controller) -> Vec<VersionedRecord>) -> Result<(), Refusal> {
+    pub fn balance_leaders(&self) -> Result<(), Refusal> {
+        self.hold_elections(Controller::balance)
+    }
+
+    /// Gives leaders to the partitions that have none and allow unclean elections. Does nothing where the controller is
+    /// not active.
+    ///
+    /// # Errors
+    /// When the metadata log has failed.
+    pub fn elect_unclean(&self) -> Result<(), Refusal> {
+        self.hold_elections(Controller::elect_unclean)
+    }
+
+    fn hold_elections(&self, elect: fn(&Controller) -> Vec<VersionedRecord>) -> Result<(), Refusal> {
         if !self.is_active() {
             return Ok(());
         }
@@ -320,17 +334,23 @@ impl MetadataQuorum {
         inner: &mut Inner,
         decide: impl FnOnce(&mut Controller, Offset) -> Result<Decision<R>, Refusal>,
     ) -> Result<R, Refusal> {
-        if let Some(error) = self.failed.get() {
-            return Err(storage_refusal(error));
-        }
-        if !inner.quorum.is_leader() {
-            let why = format!("node {} is not the active controller", self.node);
-            return Err(Refusal::new(ErrorCode::NotController, why));
-        }
+        self.check_decides(inner.quorum.is_leader())?;
         let end = inner.quorum.log_end();
         let decision = decide(&mut inner.controller, end)?;
         self.append(inner, &decision.records).map_err(|error| self.fail(&error))?;
         Ok(decision.reply)
+    }
+
+    /// Refuses if the metadata log has failed, or this node does not lead.
+    fn check_decides(&self, leads: bool) -> Result<(), Refusal> {
+        if let Some(error) = self.failed.get() {
+            return Err(storage_refusal(error));
+        }
+        if !leads {
+            let why = format!("node {} is not the active controller", self.node);
+            return Err(Refusal::new(ErrorCode::NotController, why));
+        }
+        Ok(())
     }
 
     /// The metadata log takes nothing more, and every request that waits for it is told.
@@ -447,11 +467,6 @@ impl MetadataQuorum {
         self.status.load().kraft_version
     }
 
-    /// The first offset that the metadata log still has.
-    fn log_start(&self) -> Offset {
-        self.inner.lock().log.log_start()
-    }
-
     /// Up to where the metadata log is on disk. Of a log that another node may have cut it is no more than what no cut
     /// can touch: the checkpoint is written later, and may not say more than there is.
     pub fn recovery_point(&self) -> Offset {
@@ -467,10 +482,20 @@ impl MetadataQuorum {
         self.failed.get().cloned()
     }
 
-    /// Moves the recovery point up to the log's end.
+    /// Moves the recovery point up to the log's end. The syncs are made outside the lock, which event loops and the
+    /// committer take too.
+    ///
+    /// # Errors
+    /// The first disk error, which must not be retried (R25).
     pub fn flush(&self) -> Result<(), DiskError> {
-        let mut inner = self.inner.lock();
-        self.around.write_ahead.in_round(|| inner.log.flush())
+        let Some(ticket) = self.inner.lock().log.flush_ticket()? else { return Ok(()) };
+        let (disk, tickets) = (self.disk.as_ref(), std::slice::from_ref(&ticket));
+        storage::flush_files(disk, &self.dir, tickets)?;
+        self.inner.lock().log.name_flushed(&ticket)?;
+        storage::flush_names(disk, &self.dir, tickets)?;
+        // A round beside this may have met an error first, which these syncs were then not told of.
+        self.around.write_ahead.settle()?;
+        self.inner.lock().log.on_flushed(&ticket)
     }
 
     /// Closes the log.

@@ -233,7 +233,7 @@ impl MetadataQuorum {
             high_watermark: Offset(asked.high_watermark),
         };
         let response = self.asked(replica, Request::Fetch(fetch));
-        let (node, log_start) = (self.node, self.log_start());
+        let (node, log_start) = (self.node, self.status.load().log_start);
         Box::pin(async move {
             let Ok(Response::Fetch(now)) = response.await else {
                 return FetchResponse { error_code: ErrorCode::BrokerNotAvailable.code(), ..FetchResponse::default() };

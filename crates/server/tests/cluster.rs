@@ -6,6 +6,7 @@ mod cluster {
     mod disks;
     mod elections;
     mod followers;
+    mod hanging;
     mod lag;
     mod leaders;
     pub(crate) mod login;

@@ -7,7 +7,6 @@ use crate::node::flush::checkpoint;
 use crate::node::lifecycle::Lifecycle;
 use crate::node::watches::Watches;
 use base::{ErrorCode, Monotonic, Timestamp};
-use controller::Controller;
 use disks::LogDirHandle;
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use quorum::SnapshotPolicy;
@@ -177,10 +176,10 @@ impl Background {
             done = done.and(quorum.say_alive());
         }
         if self.balancing.is_due(now) {
-            done = done.and(quorum.hold_elections(Controller::balance));
+            done = done.and(quorum.balance_leaders());
         }
         if self.leaderless.is_due(now) {
-            done = done.and(quorum.hold_elections(Controller::elect_unclean));
+            done = done.and(quorum.elect_unclean());
         }
         if self.old_tokens.is_due(now) {
             done = done.and(quorum.remove_old_tokens());

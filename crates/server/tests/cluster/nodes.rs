@@ -209,6 +209,11 @@ impl Cluster {
         addresses.collect::<Vec<_>>().join(",")
     }
 
+    /// The address of a node's listener for controllers.
+    pub(crate) fn controller_address(&self, id: usize) -> String {
+        self.members[id - 1].for_controllers.address().to_string()
+    }
+
     /// The addresses of the listeners that `inter.broker.listener.name` names.
     pub(crate) fn among_brokers(&self) -> String {
         let addresses = self.members.iter().map(|member| member.for_brokers.address().to_string());

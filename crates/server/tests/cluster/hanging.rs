@@ -1,0 +1,110 @@
+//! A sync of one of the quorum's files hangs. Requests that do not depend on it are answered meanwhile.
+
+use super::nodes::Cluster;
+use crate::{PATIENCE, begin, make, produce};
+use base::{ErrorCode, Uuid};
+use client::Admin;
+use net::{Channel, ChannelOptions};
+use parking_lot::Mutex;
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+use std::convert::Infallible;
+use std::io;
+use std::path::Path;
+use std::sync::{Arc, mpsc};
+use storage::{Disk, DiskWrapper, RealDisk};
+use tokio::sync::oneshot;
+
+/// The sync hangs until this is dropped.
+type Hold = mpsc::SyncSender<Infallible>;
+
+/// A disk on which one sync of the metadata log's folder hangs.
+#[derive(Debug, Default)]
+struct Hanging {
+    disk: RealDisk,
+    /// The name of the thread whose next sync hangs, and the test that waits for that.
+    armed: Mutex<Option<(&'static str, oneshot::Sender<Hold>)>>,
+}
+
+impl Hanging {
+    /// Lets the next sync of a thread hang. The future ends when it does.
+    fn arm(&self, thread: &'static str) -> impl Future<Output = Hold> + use<> {
+        let (test, hangs) = oneshot::channel();
+        *self.armed.lock() = Some((thread, test));
+        async { tokio::time::timeout(PATIENCE, hangs).await.expect("the thread syncs").expect("the node runs") }
+    }
+}
+
+impl DiskWrapper for Hanging {
+    fn target(&self) -> &dyn Disk {
+        &self.disk
+    }
+
+    fn sync_dir(&self, path: &Path) -> io::Result<()> {
+        let is_meant = |name| path.ends_with(quorum::METADATA_DIR) && std::thread::current().name() == Some(name);
+        let armed = self.armed.lock().take_if(|(name, _)| is_meant(*name));
+        if let Some((_, test)) = armed {
+            let (hold, ended) = mpsc::sync_channel(0);
+            test.send(hold).expect("the test waits for it");
+            let Err(mpsc::RecvError) = ended.recv();
+        }
+        self.disk.sync_dir(path)
+    }
+}
+
+/// Holds a sync of `thread` on the only controller, while a topic is made, written to, and the quorum described.
+async fn the_cluster_goes_on_beside(thread: &'static str, config: (&'static str, &'static str)) {
+    let mut cluster = Cluster::start_with(&format!("hanging-{thread}"), 3, 1, &[config]);
+    cluster.stop(1).await;
+    let disk = Arc::new(Hanging::default());
+    cluster.run_on(1, Arc::clone(&disk) as Arc<dyn Disk>);
+    let (_cluster, client, producer) = begin(cluster, 1).await;
+    let hangs = disk.arm(thread);
+    make(&client, "to-be-written-down", 1).await;
+    let _hold = hangs.await;
+    make(&client, "meanwhile", 1).await;
+    produce(&producer, "meanwhile", 0..3).await;
+    assert_eq!(Admin::new(client).describe_quorum().await.expect("it is told").leader_id, 1);
+}
+
+/// The flush used to hold the quorum's lock and the committer's. Each acks=all of that log dir waited for its syncs.
+#[tokio::test]
+async fn a_flush_of_the_metadata_log_holds_up_no_commit() {
+    the_cluster_goes_on_beside("flusher-0", ("log.flush.offset.checkpoint.interval.ms", "100")).await;
+}
+
+#[tokio::test]
+async fn a_snapshot_of_the_metadata_holds_up_no_commit() {
+    the_cluster_goes_on_beside("housekeeping", ("metadata.log.max.record.bytes.between.snapshots", "1")).await;
+}
+
+/// A heartbeat or a fetch of the metadata used to stop its event loop until the voter had written `quorum-state`.
+#[tokio::test]
+async fn a_voter_that_writes_its_vote_holds_up_no_event_loop() {
+    let mut cluster = Cluster::start("hanging-vote", 3);
+    cluster.wait_ready().await;
+    for node in 1..=3 {
+        cluster.kill(node).await;
+    }
+    let disk = Arc::new(Hanging::default());
+    // Without node 1 there is no election in which node 3 has no part.
+    let hangs = disk.arm("quorum");
+    cluster.run_on(3, Arc::clone(&disk) as Arc<dyn Disk>);
+    cluster.run(2);
+    let hold = hangs.await;
+
+    let partitions = vec![FetchPartition::default()];
+    let topics = vec![FetchTopic { topic_id: Uuid::METADATA_TOPIC, partitions, ..FetchTopic::default() }];
+    let fetch = FetchRequest { topics, ..FetchRequest::default() };
+    let options = ChannelOptions { connect_timeout: PATIENCE, request_timeout: PATIENCE, ..ChannelOptions::default() };
+    let (address, mut waiting) = (cluster.controller_address(3), Vec::new());
+    // Connections go to the loops in turn, so one of the later ones shares its loop with a fetch.
+    for _ in 0..=std::thread::available_parallelism().expect("the cores are known").get() {
+        let channel = Channel::connect(&address, options.clone()).await.expect("its event loop answers ApiVersions");
+        let refused = channel.send(&BrokerHeartbeatRequest::default(), 1).await.expect("an answer");
+        assert_eq!(refused.decode().expect("a response").error_code, ErrorCode::NotController.code());
+        waiting.push((channel.start(&fetch, 17, PATIENCE).await.expect("it is sent"), channel));
+    }
+    drop(hold);
+    cluster.wait_ready().await;
+}
