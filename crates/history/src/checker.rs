@@ -33,6 +33,8 @@ pub enum Kind {
     Reordered,
     /// An idempotent producer's record is missing while a later one is there.
     Skipped,
+    /// The same, and the missing records are the producer's first ones in the partition.
+    FirstSkipped,
     /// A record is not where its ack said.
     Moved,
     /// An offset without a record.

@@ -46,10 +46,10 @@ pub(crate) struct Machine {
     pub(crate) is_dark: bool,
     /// Its node is stopping, and does not wait for others longer than until then.
     pub(crate) leaves_until: Option<Monotonic>,
+    pub(crate) clock: Arc<SimClock>,
     is_alone: bool,
     properties: Properties,
     lanes: Lanes,
-    clock: Arc<SimClock>,
     seeds: SeededRng,
     control: Option<Control>,
     /// The node runs without one of its log dirs, which is whole.

@@ -146,6 +146,10 @@ pub struct Seen {
     pub stranded: u64,
     /// Times that the wall clock was set.
     pub clock_jumps: u64,
+    /// Those after which the nodes had different dates.
+    pub clocks_apart: u64,
+    /// Times that a node was told of the end of another one that was running.
+    pub false_alarms: u64,
     /// Elections of a partition's leader.
     pub leaders: u64,
     /// Replicas that were given to other nodes.
@@ -178,7 +182,7 @@ impl Seen {
         self.power_cuts + self.cuts_in_recovery + self.kills + self.clean_stops
     }
 
-    fn fields(&mut self) -> [&mut u64; 33] {
+    fn fields(&mut self) -> [&mut u64; 35] {
         /// Names each field once, and does not compile when one is left out.
         macro_rules! all {
             ($($field:ident)+) => {{
@@ -190,7 +194,7 @@ impl Seen {
             confirmed retried duplicates read commits assignments metadata_changes deletions power_cuts
             cuts_in_recovery kills clean_stops disk_faults offline transactions read_committed shared accepted
             cleanings cuts controllers voters_removed wipes stranded clock_jumps leaders moves dir_moves copies
-            store_faults counted instance_ends judged
+            store_faults counted instance_ends judged clocks_apart false_alarms
         }
     }
 }
@@ -334,12 +338,12 @@ impl Model {
         at: usize,
         node: &SteppedNode,
         views: &[PartitionView],
-        was_wiped: bool,
+        new_disk: Option<Uuid>,
     ) {
         let found = self.candidates.look_at_metadata(at, &node.metadata(), node.quorum().high_watermark);
         self.check(found);
         for view in views.iter().filter(|view| !view.is_offline) {
-            let found = self.candidates.look_at_replica(at, view, was_wiped);
+            let found = self.candidates.look_at_replica(at, view, new_disk);
             self.check(found.map_err(|what| format!("{}: {what}", view.partition)));
         }
     }

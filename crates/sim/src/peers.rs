@@ -379,6 +379,20 @@ impl Between {
         open(&self.mailbox).watched.append(&mut watched);
     }
 
+    /// Tells each watcher of a machine, once, that nothing listens there. Returns how many there are.
+    pub(crate) fn false_alarm(&mut self, at: usize) -> u64 {
+        // The mailbox is not held meanwhile: a node that is told hands requests over.
+        let mut watched = std::mem::take(&mut open(&self.mailbox).watched);
+        let is_meant = |one: &&Watched| one.until_dropped.strong_count() > 0 && Machine::at_port(one.port) == at;
+        let mut told = 0;
+        for one in watched.iter().filter(is_meant) {
+            (one.gone)(true);
+            told += 1;
+        }
+        open(&self.mailbox).watched.append(&mut watched);
+        told
+    }
+
     /// A machine's node has ended. The others are told, unless the machine has no power.
     pub(crate) fn ended(&mut self, at: usize, is_dark: bool) {
         self.late.retain(|(to, _)| *to != at);

@@ -66,7 +66,8 @@ pub struct Outcome {
 
 struct World {
     options: Options,
-    clock: Arc<SimClock>,
+    /// The true time, with the date of the clients.
+    clock: SimClock,
     machines: Vec<Machine>,
     /// The network between the nodes.
     between: Between,
@@ -172,7 +173,7 @@ fn clients(options: &Options) -> Vec<Box<dyn Client>> {
 
 impl World {
     fn new(options: &Options) -> Result<World, String> {
-        let clock = Arc::new(SimClock::default());
+        let clock = SimClock::default();
         let between = Between::new(options.control);
         let store = options.tiers.then(|| {
             let store = FaultyMemStore::new(generator(options.seed, Subject::Store).next_u64());
@@ -182,7 +183,7 @@ impl World {
         let machines = (0..options.nodes).map(|at| {
             let lanes = if options.nodes == 1 { Alone::lanes() } else { between.lanes(at) };
             let outside = |store| TiersOutside { objects: Arc::new(store), peers: between.tiers(at) };
-            Machine::new(options, at, Arc::clone(&clock), lanes, store.clone().map(outside))
+            Machine::new(options, at, Arc::new(clock.beside()), lanes, store.clone().map(outside))
         });
         let machines = machines.collect::<Result<Vec<_>, String>>()?;
         let clients = clients(options);
@@ -309,7 +310,7 @@ impl World {
             _ => {
                 self.model.look_at_replicas(at, views, quorum);
                 self.model.look_at_committed(base::NodeId(at as i32 + 1), views, quorum.clone(), *snapshot_end);
-                self.model.look_at_candidate(at, node, views, machine.was_wiped);
+                self.model.look_at_candidate(at, node, views, machine.was_wiped.then_some(machine.directory));
                 self.model.branches.look_at_metadata(at, node.metadata());
             }
         }

@@ -25,9 +25,17 @@ const SNAPSHOT_END: Offset = Offset(20);
 #[test]
 fn a_jump_ahead_counts_after_it_is_taken_back_and_a_jump_back_does_not() {
     let mut jumps = Jumps::default();
-    [-20, 30, 0, -40].into_iter().for_each(|skew| jumps.note(skew));
+    [-20, 30, 0, -40].into_iter().for_each(|skew| jumps.note(skew..=skew));
     let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.most_gained_ms(count)).collect();
     assert_eq!(gained, [50, 50, 0, 0, 0]);
+}
+
+#[test]
+fn a_coordinator_that_moves_gains_what_lies_between_the_clocks_of_two_nodes() {
+    let mut jumps = Jumps::default();
+    [-20..=0, 0..=30, 0..=0].into_iter().for_each(|skews| jumps.note(skews));
+    let gained: Vec<i64> = (0..=jumps.count()).map(|count| jumps.most_gained_ms(count)).collect();
+    assert_eq!(gained, [50, 50, 30, 0]);
 }
 
 #[test]
@@ -43,6 +51,7 @@ fn negative_control_lost_doubled_and_reordered_records_are_anomalies_of_a_transc
     assert_eq!(judged(&[(0, 7), (1, 6), (2, 8)]), Ok(1));
     assert!(judged(&[]).unwrap_err().contains("Lost"));
     assert!(judged(&[(0, 7), (1, 7)]).unwrap_err().contains("Duplicate"));
+    assert!(judged(&[(0, 7), (1, 9)]).unwrap_err().contains("Skipped"));
     assert!(judged(&[(0, 7), (1, 9), (2, 8)]).unwrap_err().contains("Reordered"));
 }
 

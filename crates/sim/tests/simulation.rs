@@ -77,6 +77,7 @@ fn everything_that_must_hold_holds_among_three_nodes() {
     assert!(seen.power_cuts > 150 && seen.kills > 30 && seen.clean_stops > 20, "{seen:?}");
     assert!(seen.transactions > 5 && seen.commits > 60 && seen.cleanings > 15, "{seen:?}");
     assert!(seen.read_committed > 0 && seen.judged > 1_000, "{seen:?}");
+    assert!(seen.false_alarms > 5 && seen.clocks_apart > 0, "{seen:?}");
     assert!(seen.moves > 20 && seen.metadata_changes > 25 && seen.deletions > 5, "{seen:?}");
     let never = BRANCHES.into_iter().filter(|branch| !RARE.contains(branch) && seen.reached.count(*branch) == 0);
     assert_eq!(never.collect::<Vec<_>>(), [], "a situation in which others have lost records does not come about");

@@ -72,7 +72,7 @@ fn ordered(found: &Found<'_>, idempotent: &HashSet<u32>, verdict: &mut Verdict) 
         if run.first.counter < due {
             verdict.add(Kind::Reordered, what);
         } else if run.first.counter > due && idempotent.contains(&producer) && !(is_first && found.start > 0) {
-            verdict.add(Kind::Skipped, what);
+            verdict.add(if is_first { Kind::FirstSkipped } else { Kind::Skipped }, what);
         }
     }
 }

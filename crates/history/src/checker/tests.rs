@@ -195,6 +195,8 @@ fn reordered() {
 fn skipped() {
     let history = [sent(1, 0, 0, 3, Acks::All, None), log(3, 2, &[run(0, 0, 0, 1), run(1, 0, 2, 1)])];
     assert_eq!(kinds(&history), [Kind::Skipped]);
+    let history = [sent(1, 0, 0, 3, Acks::All, None), log(3, 2, &[run(0, 0, 1, 2)])];
+    assert_eq!(kinds(&history), [Kind::FirstSkipped]);
     // A producer that does not repeat may leave gaps.
     let history = [sent(1, 1, 0, 3, Acks::Leader, None), log(3, 2, &[run(0, 1, 0, 1), run(1, 1, 2, 1)])];
     assert_eq!(kinds(&history), []);

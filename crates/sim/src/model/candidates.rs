@@ -3,7 +3,7 @@
 //! log to the same state (I7), in which ISR and ELR fit together (I8).
 
 use super::Key;
-use base::{NodeId, Offset};
+use base::{NodeId, Offset, Uuid};
 use metadata::{MetadataImage, PartitionRegistration};
 use server::PartitionView;
 use std::collections::{BTreeMap, VecDeque};
@@ -68,17 +68,27 @@ impl Candidates {
         Ok(())
     }
 
-    /// A replica is as `view` says. An empty disk may have taken the place of its machine's if `was_wiped`.
-    pub(crate) fn look_at_replica(&mut self, at: usize, view: &PartitionView, was_wiped: bool) -> Result<(), String> {
+    /// A replica is as `view` says. `new_disk` is the first log dir of its machine, if an empty disk has replaced the
+    /// machine's own.
+    pub(crate) fn look_at_replica(
+        &mut self,
+        at: usize,
+        view: &PartitionView,
+        new_disk: Option<Uuid>,
+    ) -> Result<(), String> {
         let key = (view.topic_id, view.partition.partition.0);
         let promised = self.partitions.entry(key).or_default();
         let durable = promised.durable.entry(at).or_default();
         *durable = view.durable_end.max(*durable);
-        let newest = self.images.last_key_value().and_then(|(_, image)| image.topics().by_id(key.0)?.partition(key.1));
-        let Some(newest) = newest else { return Ok(()) };
+        let Some((_, image)) = self.images.last_key_value() else { return Ok(()) };
+        let Some(newest) = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1)) else { return Ok(()) };
+        let node = NodeId(at as i32 + 1);
+        // The controller learns of a lost disk from the broker's next registration.
+        let is_loss_unknown =
+            new_disk.is_some_and(|disk| image.broker(node).is_none_or(|known| !known.record.log_dirs.contains(&disk)));
         let mut candidates = newest.isr.iter().chain(&newest.elr);
-        let is_candidate = candidates.clone().any(|node| *node == NodeId(at as i32 + 1));
-        if is_candidate && !was_wiped && view.log_end.0 < promised.end {
+        let is_candidate = candidates.clone().any(|candidate| *candidate == node);
+        if is_candidate && !is_loss_unknown && view.log_end.0 < promised.end {
             let (end, confirmed) = (view.log_end, promised.end);
             return Err(format!("I3: node {} ends at {end}, {confirmed} is confirmed, and {newest:?}", at + 1));
         }

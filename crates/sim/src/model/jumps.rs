@@ -1,25 +1,28 @@
-//! The jumps of the wall clock, which may end a transaction before its time.
+//! The jumps of the nodes' wall clocks, which may end a transaction before its time.
 
-/// The error of the wall clock after each jump, in milliseconds. It is 0 before the first.
+use std::ops::RangeInclusive;
+
+/// The lowest and the highest error of the clocks after each jump, in milliseconds. Both are 0 before the first.
 #[derive(Debug, Default)]
-pub(crate) struct Jumps(Vec<i64>);
+pub(crate) struct Jumps(Vec<RangeInclusive<i64>>);
 
 impl Jumps {
-    pub(crate) fn note(&mut self, skew_ms: i64) {
-        self.0.push(skew_ms);
+    pub(crate) fn note(&mut self, skews_ms: RangeInclusive<i64>) {
+        self.0.push(skews_ms);
     }
 
     pub(crate) fn count(&self) -> usize {
         self.0.len()
     }
 
-    /// The most that the wall clock has gained between any two moments after the first `count` jumps.
+    /// The most that any clock has gained on any clock of an earlier moment, after the first `count` jumps. Two clocks
+    /// count because a coordinator may move.
     pub(crate) fn most_gained_ms(&self, count: usize) -> i64 {
         let (before, since) = self.0.split_at(count);
-        let (mut lowest, mut most) = (before.last().copied().unwrap_or(0), 0);
-        for skew in since {
-            lowest = lowest.min(*skew);
-            most = most.max(skew - lowest);
+        let (mut lowest, mut most) = (i64::MAX, 0);
+        for skews in [before.last().unwrap_or(&(0..=0))].into_iter().chain(since) {
+            lowest = lowest.min(*skews.start());
+            most = most.max(skews.end() - lowest);
         }
         most
     }

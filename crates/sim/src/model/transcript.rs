@@ -71,7 +71,7 @@ impl Transcript {
         let verdict = history::check_cluster(&self.events);
         // As in Kafka, a producer that a partition does not know may begin with any sequence. So its second batch can
         // be taken after its first was refused. The producer gives the first one up then.
-        match verdict.anomalies.iter().find(|anomaly| anomaly.kind != Kind::Skipped) {
+        match verdict.anomalies.iter().find(|anomaly| anomaly.kind != Kind::FirstSkipped) {
             Some(anomaly) => Err(format!("the history has an anomaly: {anomaly}")),
             None => Ok(verdict.acked_all),
         }

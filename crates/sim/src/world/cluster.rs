@@ -233,18 +233,24 @@ impl World {
         })
     }
 
-    /// Whether a partition has no leader because only replicas on wiped disks could lead it. An operator has to decide
-    /// on it then, by an unclean election.
-    pub(super) fn is_stranded(&self) -> bool {
+    /// The partitions that have no leader because only replicas on wiped disks could lead them. An operator has to
+    /// decide on them, by an unclean election.
+    pub(super) fn stranded(&self) -> BTreeSet<Key> {
         let Some(image) = self.running().find_map(|at| Some(self.machines[at].node.as_ref()?.metadata())) else {
-            return false;
+            return BTreeSet::new();
         };
         let was_wiped = |node: &NodeId| usize::try_from(node.0 - 1).is_ok_and(|at| self.machines[at].was_wiped);
-        image.topics().iter().flat_map(|topic| topic.partitions_from(0)).any(|(_, partition)| {
-            let eligible = [&partition.isr, &partition.elr, &partition.last_known_elr];
-            let first = eligible.into_iter().find(|nodes| !nodes.is_empty());
-            partition.leader == NodeId::NONE && first.is_some_and(|nodes| nodes.iter().all(was_wiped))
-        })
+        let mut stranded = BTreeSet::new();
+        for topic in image.topics().iter() {
+            for (index, partition) in topic.partitions_from(0) {
+                let eligible = [&partition.isr, &partition.elr, &partition.last_known_elr];
+                let first = eligible.into_iter().find(|nodes| !nodes.is_empty());
+                if partition.leader == NodeId::NONE && first.is_some_and(|nodes| nodes.iter().all(was_wiped)) {
+                    stranded.insert((topic.id(), index));
+                }
+            }
+        }
+        stranded
     }
 
     /// A clean stop begins. A node that is alone has nobody to hand over to.
@@ -282,6 +288,11 @@ impl World {
 
     /// Why the cluster is not at rest, if so: some node does not serve, or some replica lacks something.
     pub(super) fn lacks(&self) -> Option<String> {
+        self.lacks_but_for(&BTreeSet::new())
+    }
+
+    /// As [`World::lacks`], of all partitions but these.
+    pub(super) fn lacks_but_for(&self, spared: &BTreeSet<Key>) -> Option<String> {
         if !self.is_cluster() {
             return self.machines[0].node.is_none().then(|| "the node does not run".to_owned());
         }
@@ -298,17 +309,19 @@ impl World {
                 for (index, partition) in topic.partitions_from(0) {
                     let is_moving = !partition.adding.is_empty() || !partition.removing.is_empty();
                     let is_short = partition.isr.len() < partition.replicas.len() || partition.leader == NodeId::NONE;
-                    if is_short || is_moving || !self.model.replicas.is_as_moved((topic.id(), index), partition) {
+                    let key = (topic.id(), index);
+                    let is_at_rest = !is_short && !is_moving && self.model.replicas.is_as_moved(key, partition);
+                    if !is_at_rest && !spared.contains(&key) {
                         return Some(format!("node {} knows {}-{index} as {partition:?}", at + 1, topic.name()));
                     }
                 }
             }
         }
-        self.replicas_differ()
+        self.replicas_differ(spared)
     }
 
     /// The first partition whose replicas are not all the same, or not where the metadata has them.
-    fn replicas_differ(&self) -> Option<String> {
+    fn replicas_differ(&self, spared: &BTreeSet<Key>) -> Option<String> {
         let image = self.machines[0].node.as_ref()?.metadata();
         let mut views: BTreeMap<Key, Vec<(usize, PartitionView)>> = BTreeMap::new();
         for (at, node) in
@@ -325,7 +338,7 @@ impl World {
                 let wanted: BTreeSet<i32> = partition.replicas.iter().map(|node| node.0).collect();
                 let ends: BTreeSet<Offset> =
                     here.iter().flat_map(|(_, view)| [view.log_end, view.high_watermark]).collect();
-                if nodes != wanted || ends.len() > 1 {
+                if (nodes != wanted || ends.len() > 1) && !spared.contains(&(id, index)) {
                     return Some(format!("{}-{index}, which {partition:?} says, is {here:?}", topic.name()));
                 }
             }

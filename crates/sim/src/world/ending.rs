@@ -15,6 +15,7 @@ use protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use protocol::wire::{Decode, Encode, Reader, Records, Request};
 use server::SteppedNode;
 use std::borrow::Cow;
+use std::collections::BTreeSet;
 
 /// The number of the client that looks at everything at the end.
 const ONLOOKER: usize = 99;
@@ -189,14 +190,31 @@ impl World {
                 return;
             }
         }
-        if self.is_stranded() {
-            self.model.seen.stranded += 1;
-            self.is_over = true;
+        let stranded = self.stranded();
+        if !stranded.is_empty() {
+            self.end_stranded(&stranded).await;
         } else if let Some(what) = self.waits_for().or_else(|| self.lacks())
             && !self.model.is_damaged
         {
             self.model.breach(format!("nothing goes wrong any more, and yet {what}"));
         }
+    }
+
+    /// Ends a run in which some partitions wait for an operator, and so may any client. All other partitions have to be
+    /// at rest, with all that was promised.
+    async fn end_stranded(&mut self, stranded: &BTreeSet<Key>) {
+        self.model.seen.stranded += 1;
+        for _ in 0..GATHER_TURNS {
+            if self.lacks_but_for(stranded).is_none() {
+                break;
+            }
+            self.turn().await;
+        }
+        match self.lacks_but_for(stranded) {
+            Some(what) => self.model.breach(format!("beside the stranded partitions, {what}")),
+            None => self.inspect_partitions(stranded).await,
+        }
+        self.is_over = true;
     }
 
     fn waits_for(&self) -> Option<String> {
@@ -227,11 +245,22 @@ impl World {
     }
 
     async fn inspect(&mut self) {
+        self.inspect_partitions(&BTreeSet::new()).await;
+        let first = self.model.topics.iter().find(|(name, _)| *name == STATIC_TOPICS[0]);
+        let partitions = first.map_or(0, |(_, topic)| topic.partitions);
+        for group in ["crew", "solo-8"] {
+            self.inspect_group(group, partitions).await;
+        }
+        self.close_books().await;
+    }
+
+    /// Reads and judges all partitions but those that are `spared`.
+    async fn inspect_partitions(&mut self, spared: &BTreeSet<Key>) {
         let topics: Vec<(String, base::Uuid, i32)> =
             self.model.topics.iter().map(|(name, topic)| (name.to_owned(), topic.id, topic.partitions)).collect();
         for (name, id, partitions) in &topics {
             for index in 0..*partitions {
-                if !self.model.log((*id, index)).is_doomed {
+                if !self.model.log((*id, index)).is_doomed && !spared.contains(&(*id, index)) {
                     self.inspect_partition((*id, index)).await;
                     if self.is_cluster() {
                         self.model.check(self.match_logs(&format!("{name}-{index}")));
@@ -239,11 +268,6 @@ impl World {
                 }
             }
         }
-        let partitions = topics.iter().find(|(name, ..)| name == STATIC_TOPICS[0]).map_or(0, |topic| topic.2);
-        for group in ["crew", "solo-8"] {
-            self.inspect_group(group, partitions).await;
-        }
-        self.close_books().await;
     }
 
     /// The highest offset at which a replica of a partition starts.

@@ -22,11 +22,12 @@ impl World {
             return self.repair(at);
         }
         if self.is_cluster() {
-            match self.scheduler.below(12) {
+            match self.scheduler.below(13) {
                 0..=3 => return self.network_fault(at),
                 4 if faults.power_cuts => return self.outage(),
                 5..=7 if self.options.has_wipes() => return self.wipe(at),
                 5 | 6 if self.options.is_founded() => return self.change_voters(at),
+                12 => return self.false_alarm(at),
                 _ => {}
             }
         }
@@ -43,17 +44,35 @@ impl World {
             }
             9..=11 if faults.kills => self.kill(at),
             12 | 13 if faults.restarts => self.begin_stopping(at),
-            14 => {
-                self.model.seen.clock_jumps += 1;
-                let skew = self.scheduler.below(2_400_000).cast_signed() - 1_200_000;
-                let skew = if self.scheduler.below(2) == 0 { 0 } else { skew };
-                self.clock.skew(skew);
-                self.model.jumps.note(skew);
-            }
+            14 => self.set_clocks(at),
             15..=18 if faults.disk_errors => self.disk_error(at),
             19 if faults.bit_flips => self.flip_bit(at),
             _ => {}
         }
+    }
+
+    /// Puts the date off, or right again: everywhere, or in a cluster also on this machine alone.
+    fn set_clocks(&mut self, at: usize) {
+        self.model.seen.clock_jumps += 1;
+        let skew = self.scheduler.below(2_400_000).cast_signed() - 1_200_000;
+        let skew = if self.scheduler.below(2) == 0 { 0 } else { skew };
+        if self.is_cluster() && self.scheduler.below(3) > 0 {
+            self.machines[at].clock.skew(skew);
+        } else {
+            self.clock.skew(skew);
+            self.machines.iter().for_each(|machine| machine.clock.skew(skew));
+        }
+        let skews = self.machines.iter().map(|machine| machine.clock.skew_ms());
+        let (lowest, highest) = skews.fold((skew, skew), |(low, high), one| (low.min(one), high.max(one)));
+        self.trace.note("clocks", [at as i64, skew, lowest, highest]);
+        self.model.seen.clocks_apart += u64::from(lowest < highest);
+        self.model.jumps.note(lowest..=highest);
+    }
+
+    /// The nodes that watch this one are told that its process has ended, though it runs.
+    fn false_alarm(&mut self, at: usize) {
+        self.trace.note("false alarm", [at as i64, 0, 0, 0]);
+        self.model.seen.false_alarms += self.between.false_alarm(at);
     }
 
     /// All machines lose their power at once.
