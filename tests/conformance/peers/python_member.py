@@ -37,9 +37,11 @@ def ranges(records):
 def confluent(address, group, topic, seek, options):
     from confluent_kafka import Consumer, KafkaException, TopicPartition
 
+    # librdkafka 2.16.1 can stall before its first join until its next periodic refresh, by default for five minutes.
     consumer = Consumer({"bootstrap.servers": address, "group.id": group, "enable.auto.commit": False,
                          "auto.offset.reset": "earliest", "reconnect.backoff.ms": 20, "reconnect.backoff.max.ms": 200,
-                         "fetch.wait.max.ms": 50, "fetch.error.backoff.ms": 20, **options})
+                         "fetch.wait.max.ms": 50, "fetch.error.backoff.ms": 20,
+                         "topic.metadata.refresh.interval.ms": 3000, **options})
 
     # What was read and not committed: a commit that is refused in a rebalance is repeated for the partitions that stay.
     uncommitted = {}

@@ -19,8 +19,10 @@ use std::time::{Duration, Instant};
 pub const CLIENT_DEADLINE: Duration = Duration::from_secs(300);
 /// How long the output of a killed process is waited for. A process that it has started may still hold the pipes.
 const LAST_WORDS: Duration = Duration::from_secs(10);
-/// Lines of output kept for error messages and waiting; older ones are dropped.
-const LINES_KEPT: usize = 20_000;
+/// Lines of output kept for error messages and waiting. A busy member of a group says 75 a second.
+const LINES_KEPT: usize = 200_000;
+/// Stands for all later lines, so that a scenario that misses one of them tells why.
+const LINES_DROPPED: &str = "failed to keep more lines of this process: see its log file";
 
 /// The machine's clock: this program measures and waits for real processes.
 #[expect(clippy::disallowed_methods, reason = "deadlines and figures of real processes")]
@@ -323,8 +325,10 @@ fn collect(from: impl Read, output: &(Mutex<Output>, Condvar), log: &Mutex<File>
         // The log file only helps the reader of a failure; the lines in memory decide.
         drop(writeln!(file, "{text}"));
         let mut kept = output.0.lock().unwrap_or_else(PoisonError::into_inner);
-        if kept.lines.len() < LINES_KEPT {
-            kept.lines.push(text);
+        match kept.lines.len() {
+            ..LINES_KEPT => kept.lines.push(text),
+            LINES_KEPT => kept.lines.push(LINES_DROPPED.to_owned()),
+            _ => {}
         }
         output.1.notify_all();
     }
@@ -355,7 +359,7 @@ pub fn cpu_seconds(pid: u32) -> Result<f64, Fault> {
 
 #[cfg(test)]
 mod tests {
-    use super::{Running, run, run_any};
+    use super::{LINES_DROPPED, LINES_KEPT, Running, run, run_any};
     use crate::fault::Fault;
     use std::process::Command;
     use std::time::Duration;
@@ -389,6 +393,15 @@ mod tests {
             panic!("it never ends by itself")
         };
         assert!(why.contains("not done"), "{why}");
+    }
+
+    #[test]
+    fn lines_are_not_dropped_in_silence() {
+        let log = std::env::temp_dir().join(format!("conformance-lines-{}.log", std::process::id()));
+        let running = Running::start(&mut shell(&format!("seq {}", LINES_KEPT + 5)), &log).expect("it starts");
+        running.await_end(Duration::from_secs(120)).expect("it ends");
+        assert_eq!(running.lines_from(LINES_KEPT - 1, Duration::ZERO), [&LINES_KEPT.to_string(), LINES_DROPPED]);
+        std::fs::remove_file(&log).expect("its log is there");
     }
 
     #[test]
