@@ -35,7 +35,9 @@ pub(super) fn work(scene: &Scene<'_>) -> Result<(), Fault> {
     scene.java(|java| {
         controllers_join(java, &all, &plans[1..])?;
         a_feature_goes_down_and_up(java, &all)?;
-        replicas_move(scene, java, &all)
+        controllers_answer(java, &plans)?;
+        replicas_move(scene, java, &all)?;
+        a_throttled_move_is_cancelled(scene, java, &all)
     })?;
     let others = plans[1..].iter().map(|plan| format!("127.0.0.1:{}", plan.port)).collect::<Vec<_>>().join(",");
     scene.java(|java| a_controller_leaves(java, &others))?;
@@ -62,6 +64,21 @@ fn controllers_join(java: &mut Java, at: &str, joining: &[Plan]) -> Result<(), F
         let finalized = format!("FinalizedVersionLevel: {level}");
         ensure(raised.lines().any(|line| line.contains(feature) && line.contains(&finalized)), || raised.clone())
     })
+}
+
+/// The tools ask a controller itself, whichever of them is the active one (KIP-919).
+fn controllers_answer(java: &mut Java, plans: &[Plan]) -> Result<(), Fault> {
+    for plan in plans {
+        let at = format!("127.0.0.1:{}", plan.controller_port);
+        let at = ["--bootstrap-controller", &at];
+        contains(&java.tool(QUORUM, &[&at[..], &["describe", "--status"]].concat())?, &["LeaderId:", "\"id\": 3"])?;
+        contains(&java.tool("FeatureCommand", &[&at[..], &["describe"]].concat())?, &["kraft.version"])?;
+        contains(
+            &java.tool("ClusterTool", &[&["list-endpoints"], &at[..]].concat())?,
+            &[&plan.controller_port.to_string()],
+        )?;
+    }
+    Ok(())
 }
 
 /// kafka-features.
@@ -105,6 +122,29 @@ fn replicas_move(scene: &Scene<'_>, java: &mut Java, at: &str) -> Result<(), Fau
     until(CLIENT_DEADLINE, || "node 3 does not lead both partitions".to_owned(), leads_both)?;
     let dirs = ask(java, at, "LogDirsCommand", &["--describe", "--broker-list", "1,2,3", "--topic-list", "rides"])?;
     ensure(dirs.matches("\"partition\":\"rides-").count() == 4, || dirs.clone())
+}
+
+/// kafka-reassign-partitions proposes a move, begins it with a throttle that it cannot end under, and takes it back.
+fn a_throttled_move_is_cancelled(scene: &Scene<'_>, java: &mut Java, at: &str) -> Result<(), Fault> {
+    let create = ["--create", "--topic", "slow", "--replica-assignment", "1"];
+    ask(java, at, "TopicCommand", &create)?;
+    let load = ["--topic", "slow", "--num-records", "40", "--record-size", "100000", "--throughput", "-1"];
+    ask(java, at, "ProducerPerformance", &load)?;
+    let (topics, moves) = (scene.path("topics.json"), scene.path("slow-move.json"));
+    std::fs::write(&topics, r#"{"version":1,"topics":[{"topic":"slow"}]}"#).during(topics.display())?;
+    let generate = ["--generate", "--topics-to-move-json-file", &topics.display().to_string(), "--broker-list", "2"];
+    let proposed = ask(java, at, MOVES, &generate)?;
+    let Some(plan) = proposed.lines().rfind(|line| line.starts_with('{')) else { return fail(proposed) };
+    std::fs::write(&moves, plan).during(moves.display())?;
+    let moves = moves.display().to_string();
+    ask(java, at, MOVES, &["--reassignment-json-file", &moves, "--execute", "--throttle", "1000"])?;
+    contains(&ask(java, at, MOVES, &["--list"])?, &["slow-0", "adding: 2"])?;
+    let cancelled = ask(java, at, MOVES, &["--reassignment-json-file", &moves, "--cancel"])?;
+    contains(
+        &cancelled,
+        &["Successfully cancelled partition reassignment for: slow-0", "Clearing topic-level throttles"],
+    )?;
+    contains(&ask(java, at, MOVES, &["--list"])?, &["No partition reassignments found."])
 }
 
 /// kafka-metadata-quorum remove-controller, asked of the others.

@@ -58,9 +58,9 @@ pub(super) fn in_memory(scene: &Scene<'_>, options: &Options) -> Result<(), Faul
 fn storm(scene: &Scene<'_>, options: &Options, own: Own, blows: &[Blow], usual: u32) -> Result<(), Fault> {
     let blows: Vec<Blow> = blows.iter().copied().cycle().take(options.kills.unwrap_or(usual) as usize).collect();
     let (started, mut rng, mut acked) = (now(), Rng::new(options.seed), 0);
-    for blows in blows.chunks(BLOWS_OF_A_LIFE) {
+    for (number, blows) in (0..).zip(blows.chunks(BLOWS_OF_A_LIFE)) {
         let older = options.older.as_deref().filter(|_| blows.contains(&Blow::Stop));
-        acked += Life::begin(Cluster::start_as(scene, own, older)?, "fsync", rng.next())?.run(blows)?;
+        acked += Life::begin(Cluster::start_as(scene, own, older)?, "fsync", rng.next())?.run(blows, number % 2)?;
     }
     let (count, seconds, seed) = (blows.len(), (now() - started).as_secs(), options.seed);
     scene
@@ -85,11 +85,12 @@ impl<'a> Life<'a> {
         Ok(life)
     }
 
-    /// Returns how many records were acked.
-    fn run(mut self, blows: &[Blow]) -> Result<u64, Fault> {
+    /// Returns how many records were acked. The blows whose turns have `parity` are aimed at the leader, so that each
+    /// kind of blow meets it in one life or another.
+    fn run(mut self, blows: &[Blow], parity: i32) -> Result<u64, Fault> {
         for (turn, blow) in (0..).zip(blows) {
-            // Restarts go round. Of other blows every second one is aimed at the leader.
-            let is_aimed = turn % 2 == 0 && *blow != Blow::Stop;
+            // Restarts go round.
+            let is_aimed = turn % 2 == parity && *blow != Blow::Stop;
             let node = if is_aimed { self.cluster.leader(TOPIC, 0)? } else { 1 + turn % 3 };
             let struck = self.strike(node, *blow).and_then(|verdict| is_sound(&verdict));
             struck.during(format!("{blow:?} of node {node}"))?;
