@@ -144,6 +144,8 @@ pub struct Seen {
     pub wipes: u64,
     /// Runs that ended with a partition that only a wiped disk could have led.
     pub stranded: u64,
+    /// Partitions in which a retry brought a deleted record back, at a replica that had never had it.
+    pub revived: u64,
     /// Times that the wall clock was set.
     pub clock_jumps: u64,
     /// Those after which the nodes had different dates.
@@ -182,7 +184,7 @@ impl Seen {
         self.power_cuts + self.cuts_in_recovery + self.kills + self.clean_stops
     }
 
-    fn fields(&mut self) -> [&mut u64; 35] {
+    fn fields(&mut self) -> [&mut u64; 36] {
         /// Names each field once, and does not compile when one is left out.
         macro_rules! all {
             ($($field:ident)+) => {{
@@ -194,7 +196,7 @@ impl Seen {
             confirmed retried duplicates read commits assignments metadata_changes deletions power_cuts
             cuts_in_recovery kills clean_stops disk_faults offline transactions read_committed shared accepted
             cleanings cuts controllers voters_removed wipes stranded clock_jumps leaders moves dir_moves copies
-            store_faults counted instance_ends judged clocks_apart false_alarms
+            store_faults counted instance_ends judged clocks_apart false_alarms revived
         }
     }
 }
@@ -299,6 +301,9 @@ impl Model {
         for view in views.iter().filter(|view| !view.is_offline) {
             self.check_order(view);
             let key = (view.topic_id, view.partition.partition.0);
+            if let Some(log) = self.logs.get_mut(&key).filter(|_| self.branches.has_begun_anew(at, key, view)) {
+                log.begun_anew_at = log.begun_anew_at.max(view.log_start.0);
+            }
             self.branches.look_at_replica(at, key, view);
             let confirmed = self.logs.get(&key).map_or(0, LogModel::confirmed_end);
             let found = self.replicas.look_at_partition(at, key, view, confirmed);

@@ -86,8 +86,8 @@ struct World {
     routes: Vec<Routes>,
     /// The newest leader of each partition that each client has heard of, by epoch.
     heard: BTreeMap<(usize, Key), (LeaderEpoch, NodeId)>,
-    /// The node that the administrator asks, as long as their connection holds.
-    home: Option<usize>,
+    /// The machine that each client who changes the metadata has asked last.
+    last_asked: BTreeMap<usize, usize>,
     /// Connections that their clients have given up, with their nodes.
     orphans: Vec<(usize, Link)>,
     /// Frames that clients send now get nowhere.
@@ -129,6 +129,7 @@ pub fn run(options: &Options) -> Outcome {
         let said = said.or_else(|| panic.downcast_ref::<&str>().map(|said| (*said).to_owned())).unwrap_or_default();
         world.model.breach_in_any_case(format!("the node broke an invariant of its own: {said}"));
     }
+    world.model.seen.revived = world.model.logs.values().filter(|log| log.has_revived).count() as u64;
     let outcome = Outcome {
         seed: options.seed,
         steps: world.trace.steps(),
@@ -203,7 +204,7 @@ impl World {
             time: generator(options.seed, Subject::Clock),
             network: generator(options.seed, Subject::Network),
             heard: BTreeMap::new(),
-            home: None,
+            last_asked: BTreeMap::new(),
             orphans: Vec::new(),
             is_mute: false,
             is_ending: false,

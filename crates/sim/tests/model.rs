@@ -7,6 +7,9 @@ mod committed;
 mod groups;
 #[path = "../src/model/jumps.rs"]
 mod jumps;
+#[path = "../src/model/log.rs"]
+#[expect(dead_code, reason = "the runs use the rest")]
+mod log;
 #[path = "../src/model/transcript.rs"]
 mod transcript;
 
@@ -14,6 +17,7 @@ use base::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 use committed::Committed;
 use groups::Groups;
 use jumps::Jumps;
+use log::LogModel;
 use quorum::{ReplicaStatus, Status};
 use transcript::{Source, Transcript};
 
@@ -53,6 +57,17 @@ fn negative_control_lost_doubled_and_reordered_records_are_anomalies_of_a_transc
     assert!(judged(&[(0, 7), (1, 7)]).unwrap_err().contains("Duplicate"));
     assert!(judged(&[(0, 7), (1, 9)]).unwrap_err().contains("Skipped"));
     assert!(judged(&[(0, 7), (1, 9), (2, 8)]).unwrap_err().contains("Reordered"));
+}
+
+#[test]
+fn i12_a_record_has_a_second_offset_only_if_a_replica_has_begun_after_its_first() {
+    for (begun_anew_at, is_excused) in [(0, false), (23, false), (24, true)] {
+        let mut log = LogModel::new(false, true);
+        log.write(7, (1, 0), 0, true);
+        assert_eq!(log.confirm(23, &[7]), Ok(()));
+        log.begun_anew_at = begun_anew_at;
+        assert_eq!((log.confirm(71, &[7]).is_ok(), log.has_revived), (is_excused, is_excused));
+    }
 }
 
 #[test]

@@ -141,7 +141,14 @@ pub(crate) struct Branches {
 }
 
 impl Branches {
+    /// Whether a follower has emptied its log since the last look, to go on at its leader's log start.
+    pub(crate) fn has_begun_anew(&self, at: usize, key: Key, view: &PartitionView) -> bool {
+        let has_jumped = self.replicas.get(&(at, key)).is_some_and(|before| view.log_end > before.log_end);
+        has_jumped && view.log_start == view.log_end && !view.leads
+    }
+
     pub(crate) fn look_at_replica(&mut self, at: usize, key: Key, view: &PartitionView) {
+        self.reached.note_if(self.has_begun_anew(at, key, view), Branch::BegunAnew);
         let PartitionView { leads, leader_epoch: epoch, log_end, recovery_point, .. } = *view;
         let (newest, its_end) = *self.elected.entry(key).or_insert((epoch, Offset(-1)));
         let is_deposed = leads && epoch < newest;
@@ -153,8 +160,6 @@ impl Branches {
             reached.note_if(epoch.0 > before.epoch.0 + 1 && before.epoch.0 >= 0, Branch::EpochMissed);
             let is_shorter = log_end < before.log_end;
             reached.note_if(is_shorter && !leads, Branch::Cut);
-            let is_empty = view.log_start == log_end;
-            reached.note_if(is_empty && log_end > before.log_end && !leads, Branch::BegunAnew);
         }
         let led_before = before.is_some_and(|before| before.leads && before.epoch == epoch);
         if leads && !led_before && epoch > newest {

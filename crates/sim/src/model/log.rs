@@ -42,6 +42,10 @@ pub(crate) struct LogModel {
     inner_log_start: i64,
     /// The furthest that somebody asked to delete.
     pub(crate) deleted_to: i64,
+    /// The furthest that a replica has begun anew. It has copied no batch below, and knows no producer by one.
+    pub(crate) begun_anew_at: i64,
+    /// A deleted record was sent again, and such a replica has taken it for a new one.
+    pub(crate) has_revived: bool,
     /// A config lets segments go.
     pub(crate) has_retention: bool,
     /// Its topic's removal was asked for.
@@ -104,6 +108,11 @@ impl LogModel {
             return Err(format!("offset {offset} held {known} and holds {value} now"));
         }
         match self.offsets.insert(value, offset).filter(|known| *known != offset) {
+            // Kafka's protocol gives such a replica no state of producers. The checker has no excuse for that.
+            Some(known) if known.min(offset) < self.begun_anew_at => {
+                (self.has_revived, self.transcript) = (true, None);
+                Ok(())
+            }
             Some(known) => Err(format!("{value} is at offset {known} and at {offset}")),
             None => Ok(()),
         }

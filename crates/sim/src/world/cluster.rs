@@ -2,7 +2,7 @@
 //! must hold in the end for all of them together.
 
 use super::World;
-use crate::clients::ADMIN;
+use crate::clients::{ADMIN, MOVER};
 use crate::machine::Machine;
 use crate::model::{Branch, Key};
 use base::{Clock, NodeId, Offset, Uuid};
@@ -131,15 +131,7 @@ impl World {
         let asked = self.machines[at].node.as_ref()?;
         let target = Target::of(frame).expect("a client's request can be read");
         if matches!(target, Target::Any) {
-            // The administrator goes on with the node that it has asked: another one may know less.
-            let home = self.home.filter(|home| client == ADMIN && self.routes[client].to(*home).is_some());
-            let at = home.unwrap_or(at);
-            // Its barrier would overtake a change that the last node has sent on, and prove nothing.
-            if client == ADMIN && self.home.is_some_and(|last| last != at && self.between.is_forwarding(last)) {
-                return None;
-            }
-            self.home = if client == ADMIN { Some(at) } else { self.home };
-            return Some(at);
+            return if [ADMIN, MOVER].contains(&client) { self.node_for_change(client, at) } else { Some(at) };
         }
         let key = target.partition(asked)?;
         let image = asked.metadata();
@@ -148,6 +140,19 @@ impl World {
         let known = self.heard.entry((client, key)).or_insert(told);
         *known = told.max(*known);
         usize::try_from(known.1.0 - 1).ok()
+    }
+
+    /// The machine for the next request of a client that changes the metadata, which would ask `any`.
+    fn node_for_change(&mut self, client: usize, any: usize) -> Option<usize> {
+        let last = self.last_asked.get(&client).copied();
+        // The administrator goes on with the node that it has asked: another one may know less.
+        let at = last.filter(|last| client == ADMIN && self.routes[client].to(*last).is_some()).unwrap_or(any);
+        // The request would overtake a change that the last node has sent on. Nobody could say then which one counts.
+        if last.is_some_and(|last| last != at && self.between.is_forwarding(last)) {
+            return None;
+        }
+        self.last_asked.insert(client, at);
+        Some(at)
     }
 
     /// The nodes' requests to each other go on their way, and those who wait too long are told.
