@@ -68,6 +68,10 @@ impl Log {
         let folder = self.folder.clone();
         let first = self.segments.partition_point(|segment| segment.base <= from).saturating_sub(1);
         for at in first..self.segments.len() {
+            // Recovery has removed this segment's snapshot, which is needed when the segments before it are dropped.
+            if self.segments[at].base > untrusted_from {
+                self.store_producers(self.segments[at].base)?;
+            }
             let segment = &mut self.segments[at];
             let log_path = folder.file(segment.base, "log");
             let mut found =

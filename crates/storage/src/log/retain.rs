@@ -107,6 +107,7 @@ impl Log {
         if count == self.segments.len() {
             self.roll()?;
         }
+        self.keep_producers_before(self.segments[count].base)?;
         let mut dropped: Vec<Segment> = self.segments.drain(..count).collect();
         let files = GivenUp(dropped.iter_mut().filter_map(Segment::take_file).collect());
         let mut paths = Vec::new();
@@ -125,6 +126,15 @@ impl Log {
             self.epochs.store(self.disk.as_ref(), &self.folder.path())?;
         }
         Ok(Some(Deletion::of_files(paths, files, self.config.file_delete_delay_ms)))
+    }
+
+    /// Syncs the producers' snapshot at `first`, unless a flush has. Once the segments before it are gone, it is all
+    /// that a recovery has of their batches and open transactions.
+    fn keep_producers_before(&self, first: Offset) -> Result<(), DiskError> {
+        if self.producers.is_empty() || first < self.recovery_point {
+            return Ok(());
+        }
+        crate::sync_files(self.disk.as_ref(), self.folder.log_dir(), &[self.folder.file(first, SNAPSHOT)])
     }
 
     /// Gives up the files that the log has open, because its topic was deleted. The log must not be used any more: what

@@ -1,7 +1,7 @@
 //! Producers across restarts.
 
 use super::{DIR, new_log, reopen};
-use crate::{AppendError, Appended, Disk, FaultyMemDisk, Log};
+use crate::{AppendError, Appended, Disk, FaultyMemDisk, Log, commit};
 use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::path::Path;
@@ -135,5 +135,50 @@ fn r23_recovery_removes_every_torn_snapshot() {
         let (log, _) = reopen(&disk, false, Offset(6)).unwrap();
         assert_eq!(log.producers().iter().next().unwrap().1.last_sequence(), 5);
         assert!(disk.read(&snapshot(torn)).unwrap().is_none(), "{torn}");
+    }
+}
+
+/// Producer 7 has a batch in the first of three segments, and nothing was flushed.
+fn with_an_early_batch(disk: &FaultyMemDisk) -> Log {
+    let mut log = new_log(disk);
+    send(&mut log, 7, 0, 0).unwrap();
+    for sequence in (0..).step_by(2) {
+        if log.segment_count() == 3 {
+            break;
+        }
+        send(&mut log, 8, 0, sequence).unwrap();
+    }
+    commit(disk, Path::new("/d"), None, &[log.ticket().unwrap().unwrap()]).unwrap();
+    log
+}
+
+/// Drops all segments but the last, cuts the power, and says whether producer 7's batch is known when it comes again.
+fn is_remembered_without_its_segment(disk: &FaultyMemDisk, mut log: Log) -> bool {
+    log.delete_records(log.log_end(), log.log_end()).unwrap();
+    assert!(log.drop_deleted().unwrap().is_some());
+    disk.sync_dir(Path::new(DIR)).unwrap();
+    let (mut log, _) = reopen(&disk.crash(), false, Offset::ZERO).unwrap();
+    assert_eq!(log.segment_count(), 1);
+    send(&mut log, 7, 0, 0).unwrap().duplicate
+}
+
+/// Found by the simulator: the snapshot that stood for the dropped segments had never been synced.
+#[test]
+fn i12_a_power_cut_forgets_no_producer_whose_segment_was_dropped() {
+    for seed in 0..20 {
+        let disk = FaultyMemDisk::new(seed);
+        assert!(is_remembered_without_its_segment(&disk, with_an_early_batch(&disk)), "seed {seed}");
+    }
+}
+
+/// Recovery removes the snapshots that it does not trust, and used to leave those segments without one.
+#[test]
+fn i12_a_recovered_log_forgets_no_producer_whose_segment_is_dropped() {
+    for seed in 0..20 {
+        let disk = FaultyMemDisk::new(seed);
+        drop(with_an_early_batch(&disk));
+        let disk = disk.crash();
+        let (log, _) = reopen(&disk, false, Offset::ZERO).unwrap();
+        assert!(is_remembered_without_its_segment(&disk, log), "seed {seed}");
     }
 }
