@@ -147,7 +147,7 @@ impl World {
         let last = self.last_asked.get(&client).copied();
         // The administrator goes on with the node that it has asked: another one may know less.
         let at = last.filter(|last| client == ADMIN && self.routes[client].to(*last).is_some()).unwrap_or(any);
-        // The request would overtake a change that the last node has sent on. Nobody could say then which one counts.
+        // The request would overtake a change that the last node has sent on, and either might count.
         if last.is_some_and(|last| last != at && self.between.is_forwarding(last)) {
             return None;
         }

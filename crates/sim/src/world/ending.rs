@@ -101,7 +101,11 @@ impl World {
     ) -> Result<T, String> {
         let frame = frame::encode_request(R::KEY, version, 1, Some("onlooker"), request);
         let frame = frame.map_err(|error| error.to_string())?;
-        let at = self.node_for(ONLOOKER, &frame);
+        let mut at = self.node_for(ONLOOKER, &frame);
+        // A long step of time just before the cluster came to rest may end sessions only now.
+        if at.is_none() && self.gather().await {
+            at = self.node_for(ONLOOKER, &frame);
+        }
         let node = at.and_then(|at| self.machines[at].node.as_mut());
         let Some(node) = node else { return Err("the node is down".to_owned()) };
         let mut link = Link::new(node, ONLOOKER);
