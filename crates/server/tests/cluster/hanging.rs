@@ -53,8 +53,10 @@ impl DiskWrapper for Hanging {
 }
 
 /// Holds a sync of `thread` on the only controller, while a topic is made, written to, and the quorum described.
-async fn the_cluster_goes_on_beside(thread: &'static str, config: (&'static str, &'static str)) {
-    let mut cluster = Cluster::start_with(&format!("hanging-{thread}"), 3, 1, &[config]);
+async fn the_cluster_goes_on_beside(thread: &'static str) {
+    let often =
+        [("log.flush.offset.checkpoint.interval.ms", "100"), ("metadata.log.max.record.bytes.between.snapshots", "1")];
+    let mut cluster = Cluster::start_with(&format!("hanging-{thread}"), 3, 1, &often);
     cluster.stop(1).await;
     let disk = Arc::new(Hanging::default());
     cluster.run_on(1, Arc::clone(&disk) as Arc<dyn Disk>);
@@ -70,12 +72,12 @@ async fn the_cluster_goes_on_beside(thread: &'static str, config: (&'static str,
 /// The flush used to hold the quorum's lock and the committer's. Each acks=all of that log dir waited for its syncs.
 #[tokio::test]
 async fn a_flush_of_the_metadata_log_holds_up_no_commit() {
-    the_cluster_goes_on_beside("flusher-0", ("log.flush.offset.checkpoint.interval.ms", "100")).await;
+    the_cluster_goes_on_beside("flusher-0").await;
 }
 
 #[tokio::test]
 async fn a_snapshot_of_the_metadata_holds_up_no_commit() {
-    the_cluster_goes_on_beside("housekeeping", ("metadata.log.max.record.bytes.between.snapshots", "1")).await;
+    the_cluster_goes_on_beside("housekeeping").await;
 }
 
 /// A heartbeat or a fetch of the metadata used to stop its event loop until the voter had written `quorum-state`.
