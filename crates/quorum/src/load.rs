@@ -154,7 +154,8 @@ pub fn load(
     let bootstrap = bootstrap(disk.as_ref(), &config.metadata_log_dir, &dir)?;
     let Snapshot { id: newest, image, voters } = Snapshot::newest(disk.as_ref(), &dir)?;
     let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
-    let mut log = log_from(start, disk, config, &dir, found, progress)?;
+    let mut log = open_log(disk, config, &dir, found, progress)?;
+    fit_to_snapshot(&mut log, newest, disk.as_ref(), &config.metadata_log_dir)?;
     let mut settings = settings(config, found.directory_id, bootstrap.voters, &dir)?;
     if settings.joins {
         let joined = dir.join(super::JOINED);
@@ -215,19 +216,11 @@ pub(crate) fn forget_recovery_point(disk: &dyn Disk, root: &Path) -> Result<(), 
     Ok(())
 }
 
-/// Opens the metadata log so that it has every record from `start` on, where the newest snapshot ends.
-fn log_from(
-    start: Offset,
-    disk: &Arc<dyn Disk>,
-    config: &NodeConfig,
-    dir: &Path,
-    found: &Found,
-    progress: &RecoveryProgress,
-) -> Result<Log, LogError> {
-    let mut log = open_log(disk, config, dir, (found.recovery_point, found.clean), progress)?;
-    if log.log_end() < start {
-        // The log was lost or never held what the snapshot contains: it goes on from there.
-        forget_recovery_point(disk.as_ref(), &config.metadata_log_dir)?;
+/// Makes the metadata log in the log dir `root` go on where the `newest` snapshot ends.
+fn fit_to_snapshot(log: &mut Log, newest: Option<SnapshotId>, disk: &dyn Disk, root: &Path) -> Result<(), LogError> {
+    let start = newest.map_or(Offset::ZERO, |id| id.end_offset);
+    if newest.is_some_and(|id| is_superseded(log, id)) {
+        forget_recovery_point(disk, root)?;
         log.truncate_fully(start)?;
     }
     if log.log_start() > start {
@@ -236,9 +229,17 @@ fn log_from(
              .checkpoint files back from a copy",
             log.log_start()
         );
-        return Err(LogError::malformed(dir, what));
+        return Err(LogError::malformed(root.join(METADATA_DIR), what));
     }
-    Ok(log)
+    Ok(())
+}
+
+/// Whether the log lacks the snapshot's last record. A crash leaves it so when a leader's snapshot is written and the
+/// log is not emptied yet. The log may even be longer than the snapshot, by records of an older epoch that were never
+/// committed.
+fn is_superseded(log: &Log, snapshot: SnapshotId) -> bool {
+    let is_older = log.log_start() < snapshot.end_offset && log.last_epoch() < snapshot.epoch;
+    log.log_end() < snapshot.end_offset || is_older
 }
 
 /// Opens the metadata log, whose recovery point and clean stop are in `found`.
@@ -246,10 +247,10 @@ fn open_log(
     disk: &Arc<dyn Disk>,
     config: &NodeConfig,
     dir: &Path,
-    found: (Offset, bool),
+    found: &Found,
     progress: &RecoveryProgress,
 ) -> Result<Log, LogError> {
-    let (recovery_point, clean) = found;
+    let Found { recovery_point, clean, .. } = *found;
     let log_config = LogConfig {
         segment_bytes: u64::try_from(config.number("metadata.log.segment.bytes")).unwrap_or(1 << 30),
         segment_ms: config.number("metadata.log.segment.ms"),
@@ -440,7 +441,7 @@ fn election_state(disk: &dyn Disk, dir: &Path, last_epoch: LeaderEpoch) -> Resul
 
 #[cfg(test)]
 mod tests {
-    use super::{METADATA_TOPIC, floor, forget_recovery_point, log_epochs, timing};
+    use super::{METADATA_TOPIC, fit_to_snapshot, floor, forget_recovery_point, log_epochs, timing};
     use base::{LeaderEpoch, Offset, Timestamp, TopicPartition};
     use config::{NodeConfig, Properties};
     use raft::{EpochEnd, SnapshotId};
@@ -450,22 +451,51 @@ mod tests {
     use std::time::Duration;
     use storage::{Disk, FaultyMemDisk, Log, LogConfig, LogOptions, OffsetCheckpoint, checkpoint_name};
 
-    /// Found by the simulator: a leader took its newest snapshot's epoch for that of the record before its log, forgot
-    /// where all epochs up to it begin, and told a follower to cut what was committed.
-    #[test]
-    fn r14_epochs_between_the_logs_start_and_the_newest_snapshot_are_known() {
-        let (disk, dir) = (FaultyMemDisk::new(1), Path::new("/d/__cluster_metadata-0"));
+    const DIR: &str = "/d/__cluster_metadata-0";
+
+    /// A metadata log that begins at `start`, with one record for each of `epochs`.
+    fn log_of(disk: &FaultyMemDisk, start: i64, epochs: &[i32]) -> Log {
         disk.create_dir(Path::new("/d")).unwrap();
-        let [recovery_point, log_start, compacted_to] = [Offset::ZERO, Offset(76), Offset::ZERO];
-        let config = Arc::new(LogConfig::default());
-        let options = LogOptions { folder: dir.into(), config, recovery_point, log_start, compacted_to, clean: false };
+        let [recovery_point, log_start, compacted_to] = [Offset::ZERO, Offset(start), Offset::ZERO];
+        let (folder, config) = (Path::new(DIR).into(), Arc::new(LogConfig::default()));
+        let options = LogOptions { folder, config, recovery_point, log_start, compacted_to, clean: false };
         let mut log = Log::create(Arc::new(disk.clone()), options).unwrap();
-        for (epoch, at) in [(4, 76), (6, 77), (9, 78), (12, 79), (14, 80)] {
-            let (base_offset, leader_epoch) = (Offset(at), LeaderEpoch(epoch));
+        for (at, epoch) in (start..).zip(epochs) {
+            let (base_offset, leader_epoch) = (Offset(at), LeaderEpoch(*epoch));
             let mut batch = BatchBuilder::new(BatchOptions { base_offset, leader_epoch, ..BatchOptions::default() });
             batch.append(&NewRecord::default());
             log.append_as_follower(Timestamp(0), &batch.build()).unwrap();
         }
+        log
+    }
+
+    /// Found by the simulator: a power cut came after a follower had written its leader's snapshot. The follower took
+    /// the uncommitted records of its old log for the snapshot's sequel, and halted when it was told to cut them.
+    #[test]
+    fn r14_a_log_that_lacks_the_snapshots_last_record_is_emptied_however_long_it_is() {
+        let snapshot = SnapshotId { end_offset: Offset(3), epoch: LeaderEpoch(4) };
+        let cases: [(&[i32], _); 6] = [
+            (&[2, 2], (3, 3)),
+            (&[2, 2, 2], (3, 3)),
+            (&[2, 2, 2, 3, 3], (3, 3)),
+            (&[2, 4, 4], (0, 3)),
+            (&[2, 4, 4, 4], (0, 4)),
+            (&[2, 4, 4, 6, 6], (0, 5)),
+        ];
+        for (epochs, expected) in cases {
+            let disk = FaultyMemDisk::new(1);
+            let mut log = log_of(&disk, 0, epochs);
+            fit_to_snapshot(&mut log, Some(snapshot), &disk, Path::new("/d")).unwrap();
+            assert_eq!((log.log_start().0, log.log_end().0), expected, "{epochs:?}");
+        }
+    }
+
+    /// Found by the simulator: a leader took its newest snapshot's epoch for that of the record before its log, forgot
+    /// where all epochs up to it begin, and told a follower to cut what was committed.
+    #[test]
+    fn r14_epochs_between_the_logs_start_and_the_newest_snapshot_are_known() {
+        let (disk, dir) = (FaultyMemDisk::new(1), Path::new(DIR));
+        let log = log_of(&disk, 76, &[4, 6, 9, 12, 14]);
         let newest = SnapshotId { end_offset: Offset(80), epoch: LeaderEpoch(12) };
         disk.replace(&dir.join(newest.file_name()), b"").unwrap();
         let floor = floor(&disk, dir, &log, Some(newest)).unwrap();
@@ -490,7 +520,7 @@ mod tests {
 
     #[test]
     fn the_quorums_patience_is_what_the_configs_say() {
-        let lines = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\n\\
+        let lines = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://localhost:9092,CONTROLLER://localhost:9093\n\
                      controller.listener.names=CONTROLLER\ncontroller.quorum.bootstrap.servers=localhost:9093\nlog.dirs=/d\n";
         let read = |more: &str| {
             timing(&NodeConfig::from_properties(&Properties::parse(&format!("{lines}{more}"))).unwrap().config)
