@@ -145,8 +145,8 @@ impl Partitions {
             _ if self.has_future(&missing.tp, missing.id) => Err(Away(Uuid::LOST_DIR)),
             Uuid::LOST_DIR => Err(Away(assigned)),
             // Some log dir that was here at the last start may have it. The metadata may name another one, if they tell
-            // of a move that was not over, or was taken back; but not while nothing of the partition has changed yet.
-            id if (id.is_reserved_dir() || missing.registration.partition_epoch > 0)
+            // of a move that was not over, or was taken back.
+            id if (id.is_reserved_dir() || may_have_moved(missing.registration))
                 && self.dirs_gone.load(Ordering::Relaxed) =>
             {
                 Err(Away(Uuid::LOST_DIR))
@@ -200,6 +200,12 @@ impl Placement for Partitions {
             Some(*directory)
         });
     }
+}
+
+/// Whether the metadata may have named another log dir of the partition before. A new leader raises both epochs, a new
+/// log dir only the partition's: while they are equal, nothing but the leader has changed.
+fn may_have_moved(partition: &PartitionRegistration) -> bool {
+    partition.partition_epoch != partition.leader_epoch.0
 }
 
 /// Says once for each log dir which partitions are missing with it.

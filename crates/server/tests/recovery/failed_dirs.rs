@@ -26,7 +26,7 @@ fn is_in(disk: &dyn Disk, dir: &str, topic: &str, index: i32) -> bool {
     disk.list(&Path::new(dir).join(format!("{topic}-{index}"))).is_ok()
 }
 
-fn stop(driven: Driven) {
+pub(super) fn stop(driven: Driven) {
     let Driven { node, connection, .. } = driven;
     drop(connection);
     node.stop().expect("a clean stop");

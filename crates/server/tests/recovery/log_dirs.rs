@@ -329,6 +329,28 @@ async fn a_partition_that_was_never_made_is_made_in_its_log_dir_once_that_is_bac
     }
 }
 
+/// Found by the simulator: a clean stop gives each partition a new leader epoch, which was taken for the sign of a move.
+#[tokio::test]
+async fn a_partition_that_was_never_made_is_not_lost_for_a_new_leader_epoch() {
+    let disk = FaultyMemDisk::new(1);
+    format(&disk, &["/d1", "/d2"]);
+    let mut driven = start(&disk, &["/d1", "/d2"]);
+    driven.create("t", 2);
+    super::failed_dirs::stop(driven);
+    // As if the topic was decided while the node stopped, too late for its folders.
+    let in_second = of_t_in(&disk, "/d2", 2);
+    for (index, is_second) in in_second.iter().enumerate() {
+        let folder = format!("/d{}/t-{index}", 1 + usize::from(*is_second));
+        disk.remove_dir_all(Path::new(&folder)).expect("a removal");
+    }
+    let mut driven = start_seeded(&disk, &["/d1"], 7);
+    let expected: Vec<i16> = in_second.iter().map(|is_second| if *is_second { STORAGE_ERROR } else { 0 }).collect();
+    assert_eq!(driven.produce("t", 2, -1), expected);
+    drop(driven);
+    let mut driven = start_seeded(&disk.crash(), &["/d1", "/d2"], 8);
+    assert_eq!(driven.produce("t", 2, -1), [0; 2]);
+}
+
 #[tokio::test]
 async fn partitions_that_are_decided_at_the_same_time_are_spread_over_the_log_dirs() {
     let disk = FaultyMemDisk::new(1);
