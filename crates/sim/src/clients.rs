@@ -138,7 +138,9 @@ impl<T> Wire<T> {
 /// Whether a refusal says only that another node leads the partition, or that this one has not heard of it yet.
 fn is_elsewhere(cx: &Cx<'_>, code: Option<ErrorCode>) -> bool {
     // A replica that was moving into a log dir that has failed has no leader until the metadata say that it stays.
-    let was_moving = cx.model.seen.dir_moves > 0 && cx.model.seen.disk_faults > 0;
+    // Disk faults are counted only when the machine ends; before that, an offline partition tells of one.
+    let seen = &cx.model.seen;
+    let was_moving = seen.dir_moves > 0 && (seen.disk_faults > 0 || seen.offline > 0);
     if was_moving && code == Some(ErrorCode::NotLeaderOrFollower) {
         return true;
     }
