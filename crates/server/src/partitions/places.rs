@@ -88,15 +88,19 @@ impl Partitions {
         self.dirs.iter().position(|dir| dir.dir.meta().directory_id == Some(id))
     }
 
-    /// The log dirs that a new partition may be made in, with how many the metadata has there.
+    /// The log dirs that a new partition may be made in, with how many the metadata has there. If all are cordoned or
+    /// offline it gets one of those, cordoned before offline: a partition in no log dir is lost when one goes missing.
     fn count_assigned(&self, image: &MetadataImage) -> Vec<(Uuid, usize)> {
-        let usable = (0..self.dirs.len()).filter(|at| self.is_usable(*at));
-        let ids = usable.filter_map(|at| self.dirs[at].dir.meta().directory_id);
-        let mut counts: Vec<(Uuid, usize)> = ids.map(|id| (id, 0)).collect();
-        // A replica that was asked for by name comes here although all log dirs are cordoned.
-        if let Some(own) = image.broker(self.node).filter(|own| !own.is_cordoned()) {
-            counts.retain(|(id, _)| !own.has_cordoned(*id));
-        }
+        let own = image.broker(self.node);
+        let dirs = self.dirs.iter().zip(&self.for_logs).filter(|(_, is_for_logs)| **is_for_logs);
+        let ranked = dirs.filter_map(|(handle, _)| {
+            let id = handle.dir.meta().directory_id?;
+            Some((id, (handle.is_offline(), own.is_some_and(|own| own.has_cordoned(id)))))
+        });
+        let ranked: Vec<_> = ranked.collect();
+        let best = ranked.iter().map(|(_, rank)| *rank).min();
+        let mut counts: Vec<(Uuid, usize)> =
+            ranked.into_iter().filter(|(_, rank)| Some(*rank) == best).map(|(id, _)| (id, 0)).collect();
         for (_, partition) in image.topics().iter().flat_map(|topic| topic.partitions_from(0)) {
             let directory = partition.directory_of(self.node);
             if let Some((_, count)) = counts.iter_mut().find(|(id, _)| *id == directory) {

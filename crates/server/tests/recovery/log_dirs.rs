@@ -288,7 +288,8 @@ impl DiskWrapper for NoFolder {
         &self.0
     }
     fn create_dir(&self, path: &Path) -> io::Result<()> {
-        if path.ends_with("t-0") { Err(io::Error::other("input/output error")) } else { self.0.create_dir(path) }
+        let is_of_t = path.ends_with("t-0") || path.ends_with("t-1");
+        if is_of_t { Err(io::Error::other("input/output error")) } else { self.0.create_dir(path) }
     }
 }
 
@@ -349,6 +350,22 @@ async fn a_partition_that_was_never_made_is_not_lost_for_a_new_leader_epoch() {
     drop(driven);
     let mut driven = start_seeded(&disk.crash(), &["/d1", "/d2"], 8);
     assert_eq!(driven.produce("t", 2, -1), [0; 2]);
+}
+
+/// Found by the simulator: the partitions were left in no log dir, so a start without one of them called them lost.
+#[tokio::test]
+async fn a_partition_that_is_decided_while_all_log_dirs_are_offline_waits_for_one_of_them() {
+    let disk = FaultyMemDisk::new(1);
+    format(&disk, &["/d1", "/d2"]);
+    let mut driven = Driven::start(Arc::new(NoFolder(disk.clone())), &["/d1", "/d2"]);
+    driven.create("t", 2);
+    assert_eq!(driven.produce("t", 2, -1), [STORAGE_ERROR; 2]);
+    let begun = driven.begin_create("x", 2);
+    driven.commit();
+    drop((begun, driven));
+    drop(start_seeded(&disk, &["/d1"], 6));
+    let mut driven = start_seeded(&disk.crash(), &["/d1", "/d2"], 7);
+    assert_eq!(driven.produce("x", 2, -1), [0; 2]);
 }
 
 #[tokio::test]
