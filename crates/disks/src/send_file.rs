@@ -25,7 +25,7 @@ impl SendFile for SegmentFile {
     }
 
     fn read_ahead(&self, position: u64, len: usize) {
-        // The connection meets the same error when it sends, and tells it.
+        // After an error the connection reads the range itself, and tells the error if it meets it too.
         let _met_again = self.file.get().map(|file| file.read_ahead(position, len));
     }
 

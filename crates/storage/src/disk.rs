@@ -115,7 +115,7 @@ pub trait DiskFile: Send + Sync + Debug {
         Ok(())
     }
     /// Says that a range will not be read again soon, so that it need not push other pages out of memory. A hint,
-    /// without effect where the system knows none.
+    /// without effect where the system knows none. Up to 2 MiB before the range may go with it.
     fn drop_behind(&self, position: u64, len: usize) {
         let _ = (position, len);
     }

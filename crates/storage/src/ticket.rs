@@ -7,9 +7,6 @@ use base::{Offset, Uuid};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// The largest piece in which Linux keeps a file in memory, with pages of 4 KiB.
-const FOLIO_BYTES_MAX: u64 = 2 << 20;
-
 /// Names the log that bytes in the write-ahead file belong to: its folder in the log dir, and the id of its topic,
 /// since another topic may get a folder of the same name (R30).
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -79,10 +76,8 @@ impl SyncTicket {
     /// gives way does: gigabytes of old records would push the new ones of other partitions out of memory.
     pub fn drop_behind(&self) {
         for write in self.writes.iter().filter(|_| self.gives_way) {
-            // The system drops whole folios only, so the one at the end of the round before is still there.
-            let from = write.from - write.from % FOLIO_BYTES_MAX;
             if let Some(file) = write.file.get() {
-                file.drop_behind(from, usize::try_from(write.to - from).unwrap_or(usize::MAX));
+                file.drop_behind(write.from, usize::try_from(write.to - write.from).unwrap_or(usize::MAX));
             }
         }
     }

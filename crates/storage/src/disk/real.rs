@@ -22,8 +22,8 @@ use std::time::SystemTime;
 /// Larger writes into the page cache gain little. They need large folios, which a virtual machine often has to get
 /// back from its host first, at ten times the CPU.
 const WRITE_SLICE: usize = 256 * 1024;
-/// Bytes that a read ahead takes at a time.
-const READ_SLICE: usize = 64 * 1024;
+/// The largest piece in which Linux keeps a file in memory, with pages of 4 KiB.
+const FOLIO_BYTES_MAX: u64 = 2 << 20;
 
 /// Distance of the probes for what is in memory, where cachestat is not to be had: the kernel reads ahead, and evicts,
 /// in larger pieces. A probe takes 0.2 to 0.5 us.
@@ -142,20 +142,17 @@ impl DiskFile for RealFile {
         }
     }
 
+    /// Sending the range to /dev/null waits for its pages and copies none. The kernel sees a sequential reader and reads
+    /// ahead in large folios; `POSIX_FADV_WILLNEED` would read single pages, at several times the CPU.
     fn read_ahead(&self, position: u64, len: usize) -> io::Result<()> {
-        let mut buffer = vec![0; len.min(READ_SLICE)];
-        let end = position + len as u64;
-        let mut at = position;
-        while at < end {
-            let want = usize::try_from(end - at).unwrap_or(usize::MAX).min(buffer.len());
-            match self.read_at(&mut buffer[..want], at)? {
+        let nowhere = OpenOptions::new().write(true).open("/dev/null")?;
+        let (mut at, mut left) = (position, len);
+        while left > 0 {
+            match rustix::io::retry_on_intr(|| rustix::fs::sendfile(&nowhere, &self.0, Some(&mut at), left))? {
                 0 => break,
-                read => at += read as u64,
+                sent => left -= sent,
             }
         }
-        // A reader that goes on will find the next range under way.
-        let next = NonZeroU64::new(len as u64);
-        let _advice = next.map(|next| rustix::fs::fadvise(&self.0, end, Some(next), Advice::WillNeed));
         Ok(())
     }
 
@@ -168,9 +165,11 @@ impl DiskFile for RealFile {
     }
 
     fn drop_behind(&self, position: u64, len: usize) {
-        let len = NonZeroU64::new(len as u64);
+        // The system drops whole folios only, so the one at the end of the range before is still there.
+        let before = position % FOLIO_BYTES_MAX;
+        let len = NonZeroU64::new(before + len as u64);
         // Advice only: what stays in memory is evicted later.
-        let _advice = len.map(|len| rustix::fs::fadvise(&self.0, position, Some(len), Advice::DontNeed));
+        let _advice = len.map(|len| rustix::fs::fadvise(&self.0, position - before, Some(len), Advice::DontNeed));
     }
 
     fn fd(&self) -> Option<BorrowedFd<'_>> {

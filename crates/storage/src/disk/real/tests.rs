@@ -26,6 +26,24 @@ fn what_the_page_cache_let_go_is_noticed_and_brought_back() {
 }
 
 #[test]
+fn ranges_that_end_within_a_folio_leave_nothing_behind_in_memory() {
+    const RANGE_BYTES: usize = 1_000_000;
+    let folder = Scratch::new("folios");
+    let file = RealDisk::new().open(&folder.join("f"), OpenMode::Write).unwrap();
+    file.write_all_at(&[&vec![7; 8 * RANGE_BYTES]], 0).unwrap();
+    file.sync_data().unwrap();
+    file.drop_behind(0, 8 * RANGE_BYTES);
+    // A file system in memory lets nothing go.
+    let stays = file.is_in_memory(0, 8 * RANGE_BYTES);
+    let starts = || (0..8).map(|range| (range * RANGE_BYTES) as u64);
+    starts().for_each(|start| file.read_ahead(start, RANGE_BYTES).unwrap());
+    assert!(file.is_in_memory(0, 8 * RANGE_BYTES));
+    starts().for_each(|start| file.drop_behind(start, RANGE_BYTES));
+    let left: Vec<bool> = starts().map(|start| file.is_in_memory(start, 1)).collect();
+    assert_eq!(left, [stays; 8]);
+}
+
+#[test]
 fn a_watched_file_system_is_synced_by_the_descriptor_from_before() {
     let scratch = Scratch::new("watched");
     let (disk, folder, moved) = (RealDisk::new(), scratch.join("dir"), scratch.join("moved"));

@@ -99,7 +99,7 @@ fn r25_a_commit_that_gives_way_is_written_back_in_slices_and_fails_with_any_of_t
         ticket.drop_behind();
         (is_committed, watched.seen.lock().unwrap().clone())
     };
-    let slices = [("write back", 200, 56), ("write back", 256, 256), ("write back", 512, 88), ("drop", 0, 600)];
+    let slices = [("write back", 200, 56), ("write back", 256, 256), ("write back", 512, 88), ("drop", 200, 400)];
     assert_eq!(run(true, None), (true, slices.to_vec()));
     assert_eq!(run(false, None), (true, Vec::new()));
     assert!(!run(true, Some(256 << 10)).0);
