@@ -330,7 +330,7 @@ async fn a_partition_that_was_never_made_is_made_in_its_log_dir_once_that_is_bac
     }
 }
 
-/// Found by the simulator: a clean stop gives each partition a new leader epoch, which was taken for the sign of a move.
+/// Found by the simulator: a clean stop gives each partition a new leader epoch, which was taken for a move.
 #[tokio::test]
 async fn a_partition_that_was_never_made_is_not_lost_for_a_new_leader_epoch() {
     let disk = FaultyMemDisk::new(1);

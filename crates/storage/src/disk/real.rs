@@ -142,8 +142,8 @@ impl DiskFile for RealFile {
         }
     }
 
-    /// Sending the range to /dev/null waits for its pages and copies none. The kernel sees a sequential reader and reads
-    /// ahead in large folios; `POSIX_FADV_WILLNEED` would read single pages, at several times the CPU.
+    /// Sending the range to /dev/null waits for its pages and copies none. The kernel sees a sequential reader and
+    /// reads ahead in large folios; `POSIX_FADV_WILLNEED` would read single pages, at several times the CPU.
     fn read_ahead(&self, position: u64, len: usize) -> io::Result<()> {
         let nowhere = OpenOptions::new().write(true).open("/dev/null")?;
         let (mut at, mut left) = (position, len);
