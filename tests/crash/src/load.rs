@@ -31,6 +31,8 @@ pub const TOPIC: &str = "storm";
 pub const EXTRA: &str = "extra-";
 /// Error codes upon which a client waits and tries again: nothing was wrong with what it asked.
 const TRANSIENT: &[i16] = &[5, 6, 7, 13, 14, 15, 16, 19, 20, 78];
+/// Refusals that the report of a stall names, at most.
+const REFUSALS_TOLD: usize = 8;
 /// KAFKA_STORAGE_ERROR.
 pub const STORAGE_ERROR: i16 = 56;
 
@@ -214,10 +216,18 @@ impl Load {
         self.world.gate.bar(false);
     }
 
-    /// Waits until this many more records have been acked, or the gate's clients are all idle.
+    /// Waits until this many more records have been acked. A failure says what each client does, and what was refused.
     pub fn await_acks(&self, more: u64, deadline: Duration) -> Result<(), Fault> {
-        let acked = self.world.gate.await_acks(more, deadline);
-        ensure(acked, || format!("{more} more records were not acked within {deadline:?}"))
+        let gate = &self.world.gate;
+        let before = gate.acked_so_far();
+        ensure(gate.await_acks(more, deadline), || {
+            let mut lines = gate.report();
+            let events = self.world.events.lock().unwrap_or_else(PoisonError::into_inner);
+            let refused = events.iter().filter(|event| matches!(event, Event::Refused { .. }));
+            lines.extend(refused.take(REFUSALS_TOLD).map(|event| format!("{event:?}")));
+            let acked = gate.acked_so_far() - before;
+            format!("{acked} of {more} more records were acked within {deadline:?}\n    {}", lines.join("\n    "))
+        })
     }
 
     /// Closes the gate and waits until every client is at rest; the node must answer or be gone.
@@ -272,20 +282,23 @@ fn live(number: usize, mut client: Box<dyn Client>, world: &World) {
     let mut last = 0;
     while let Some((generation, address)) = world.gate.enter(number, last) {
         let mut events = Vec::new();
-        let mut reached = false;
         let connected = if world.is_cluster() { leader::connect(world, &address) } else { Connection::open(&address) };
-        if let Ok(mut connection) = connected {
-            reached = true;
+        let is_reached = connected.is_ok();
+        let ended = connected.and_then(|mut connection| {
             let ended = client.work(&mut connection, world, &mut events);
             client.settle(world, &mut events);
-            // A connection that breaks while the node is up is made again; the node may close one that had an error.
-            last = if ended.is_ok() { generation } else { last };
-        }
-        world.record(&mut events);
-        world.gate.leave(number, client.is_done());
-        if !reached {
-            // No connection was accepted: this life of the node is over.
+            ended
+        });
+        // A connection that breaks while the node is up is made again; the node may close one that had an error. If
+        // none was accepted, this life of the node is over.
+        if ended.is_ok() || !is_reached {
             last = generation;
         }
+        world.record(&mut events);
+        let why = match ended {
+            Ok(()) => "it has nothing to send".to_owned(),
+            Err(Fault::Failed(why) | Fault::Skipped(why)) => why,
+        };
+        world.gate.leave(number, client.is_done(), why);
     }
 }

@@ -2,10 +2,13 @@
 
 use conformance::fault::{During, Fault, ensure};
 use conformance::peers;
-use conformance::process::{CLIENT_DEADLINE, Running, now, run_any, tail};
+use conformance::process::{CLIENT_DEADLINE, Running, Signal, now, run_any, tail};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::Duration;
+
+/// A node that has not told its state after this time hangs.
+const STATE_DEADLINE: Duration = Duration::from_secs(10);
 
 /// How to start a node.
 #[derive(Clone, Debug)]
@@ -91,6 +94,15 @@ impl Node {
     pub fn stop(self) -> Result<(), Fault> {
         let status = self.running.terminate(CLIENT_DEADLINE).during("stopping the node")?;
         ensure(status.success(), || format!("SIGTERM ended it with {status}"))
+    }
+
+    /// For the report of a stall: the end of its log, with the state that it tells at SIGQUIT.
+    pub fn report(&self) -> String {
+        let is_last = |line: &str| line.contains("threads: ").then_some(());
+        match self.running.send(Signal::QUIT).and_then(|()| self.running.await_line(STATE_DEADLINE, is_last)) {
+            Ok(()) => format!("the node said: {}", tail(&self.running.said())),
+            Err(Fault::Failed(why) | Fault::Skipped(why)) => why,
+        }
     }
 
     /// SIGKILL, and gone when this returns.

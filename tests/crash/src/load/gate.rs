@@ -1,7 +1,7 @@
 //! Where clients wait while the node is down, and where the rig waits for clients.
 
 use conformance::process::now;
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
 
@@ -21,6 +21,8 @@ struct State {
     /// Clients that rest with nothing left to confirm.
     done: BTreeSet<usize>,
     acked: u64,
+    /// For a report: how often each client has come in, and why it last left unless it is inside.
+    visits: BTreeMap<usize, (u64, Option<String>)>,
 }
 
 /// The gate.
@@ -66,6 +68,8 @@ impl Gate {
             {
                 state.working += 1;
                 state.done.remove(&client);
+                let visits = state.visits.entry(client).or_default();
+                *visits = (visits.0 + 1, None);
                 return Some((state.generation, address));
             }
             state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
@@ -78,14 +82,24 @@ impl Gate {
         self.changed.notify_all();
     }
 
-    /// A client rests.
-    pub(super) fn leave(&self, client: usize, done: bool) {
+    /// A client rests, for the reason `why`.
+    pub(super) fn leave(&self, client: usize, done: bool, why: String) {
         let mut state = self.hold();
+        state.visits.entry(client).or_default().1 = Some(why);
         state.working -= 1;
         if done {
             state.done.insert(client);
         }
         self.changed.notify_all();
+    }
+
+    /// What each client does, one a line.
+    pub(super) fn report(&self) -> Vec<String> {
+        let line = |(client, (visits, why)): (&usize, &(u64, Option<String>))| match why {
+            Some(why) => format!("client {client} rests after connection {visits}: {why}"),
+            None => format!("client {client} works on connection {visits}"),
+        };
+        self.hold().visits.iter().map(line).collect()
     }
 
     /// How many records were acked so far.

@@ -62,8 +62,11 @@ impl Pair {
 
     /// The other dir's partitions go on, and those in the failed one refuse both ways.
     fn only_one_dir_failed(&self, failed: &[i32]) -> Result<(), Fault> {
-        self.load.await_acks(SOME, CLIENT_DEADLINE).during("the healthy dir's partitions after the fault")?;
-        let mut connection = Connection::open(&self.node()?.address)?;
+        let node = self.node()?;
+        self.load.await_acks(SOME, CLIENT_DEADLINE).map_err(|fault| {
+            fault.during(format!("{}\n    the partitions beside {failed:?} after the fault", node.report()))
+        })?;
+        let mut connection = Connection::open(&node.address)?;
         for partition in 0..self.load.cast().partitions {
             let is_failed = failed.contains(&partition);
             let fetched = messages::fetched(&connection.call(&messages::fetch(TOPIC, &[(partition, 0)], 0, 4096))?)?;
