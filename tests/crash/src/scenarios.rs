@@ -22,6 +22,7 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("a_log_dir_whose_disk_dies_is_offline_and_the_other_goes_on", disks::dead),
     ("a_sync_that_failed_is_never_tried_again", disks::lying),
     ("a_call_that_fails_once_takes_one_log_dir_offline", disks::injected),
+    ("a_node_ends_when_the_dir_of_its_metadata_fails", disks::beside_metadata),
     ("a_nearly_full_disk_refuses_producers_and_nothing_else", full::nearly),
     ("a_full_disk_loses_nothing_acked", full::really),
     ("negative_control_a_disk_that_lies_about_syncs_is_noticed", storms::without_syncs),

@@ -1,5 +1,6 @@
 //! Disks that die, lie or fail in one of two log dirs while the node goes on. The dir is offline from its first error
 //! on, and nothing of it is tried again. The other dir's partitions go on, and the next start recovers (R21, R25).
+//! A node whose metadata dir fails ends, as Kafka's does.
 
 use crate::Options;
 use crate::load::{At, Cast, Load, STORAGE_ERROR, TOPIC, read_log};
@@ -10,7 +11,7 @@ use crate::wire::batch::{PLAIN, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::fault::{During, Fault, ensure, fail};
-use conformance::process::{CLIENT_DEADLINE, now};
+use conformance::process::{CLIENT_DEADLINE, Running, now};
 use conformance::rig::Scene;
 use history::{Event, Outcome, Span, Value, check};
 use std::path::{Path, PathBuf};
@@ -19,8 +20,12 @@ use std::path::{Path, PathBuf};
 const SOME: u64 = 1_500;
 /// MiB of memory that the image of the lying disk is kept on, and of the image.
 const LYING_MIB: (u64, u64) = (48, 512);
+/// The log dir that no scenario means to fail.
+const HEALTHY: &str = "healthy";
+/// The thread that syncs the other one.
+const SECOND_COMMITTER: &str = "committer-1";
 
-/// A node with a log dir for its metadata and some partitions, and one that will fail.
+/// A node with two log dirs, of which one will fail.
 struct Pair {
     node: Option<Node>,
     load: Load,
@@ -29,14 +34,15 @@ struct Pair {
 }
 
 impl Pair {
-    fn start(scene: &Scene<'_>, failing: &Path, cast: Cast) -> Result<Pair, Fault> {
-        let healthy = scene.path("healthy");
+    /// `metadata` is the dir of the metadata log: one of the two, or a third.
+    fn start(scene: &Scene<'_>, failing: &Path, metadata: &Path, cast: Cast) -> Result<Pair, Fault> {
+        let healthy = scene.path(HEALTHY);
         for dir in [&healthy, &failing.to_owned()] {
             std::fs::create_dir_all(dir).during(dir.display())?;
         }
-        let plan = Plan::new(&[healthy.clone(), failing.to_owned()], &scene.path("node.log"))
+        let plan = Plan::new(&[healthy, failing.to_owned()], &scene.path("node.log"))
+            .with("metadata.log.dir", metadata.display())
             // The metadata log is only written to when there is something to write.
-            .with("metadata.log.dir", healthy.display())
             .with("metadata.max.idle.interval.ms", 0)
             // The volumes are smaller than what is kept by default.
             .with("thalweg.disk.reserve.bytes", 0);
@@ -83,6 +89,15 @@ impl Pair {
             }
         }
         Ok(())
+    }
+
+    /// Begins the load, and lets one of the next calls of a thread fail. Returns the tracer, which writes to `trace`.
+    fn inject_under_load(&self, thread: &str, call: &str, error: &str, trace: &Path) -> Result<Running, Fault> {
+        self.load.open(&self.node()?.address);
+        self.load.await_acks(SOME, CLIENT_DEADLINE)?;
+        let threads = strace::threads(self.node()?.running.pid(), thread)?;
+        let Some(victim) = threads.last() else { return fail(format!("no thread is called {thread}")) };
+        strace::inject(*victim, call, error, 10, trace)
     }
 
     /// Waits until the failed dir's partitions refuse.
@@ -145,7 +160,7 @@ fn cast() -> Cast {
 /// The power of one log dir's disk is cut under a living node: every further access is an error.
 pub(super) fn dead(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
     let volume = Volume::ext4(&scene.folder, "volume", 256, "")?;
-    let mut pair = Pair::start(scene, &volume.mounted.join("data"), cast())?;
+    let mut pair = Pair::start(scene, &volume.mounted.join("data"), &scene.path(HEALTHY), cast())?;
     pair.load.open(&pair.node()?.address);
     pair.load.await_acks(SOME, CLIENT_DEADLINE)?;
     let failed = Pair::partitions_in(&pair.failing)?;
@@ -175,7 +190,7 @@ pub(super) fn lying(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> 
     let image = memory.mounted.join("volume.img");
     let volume = Volume::on(image, &scene.folder, "volume", LYING_MIB.1, "")?;
     let large = Cast { extra_max: 16_000, ..cast() };
-    let mut pair = Pair::start(scene, &volume.mounted.join("data"), large)?;
+    let mut pair = Pair::start(scene, &volume.mounted.join("data"), &scene.path(HEALTHY), large)?;
     pair.load.open(&pair.node()?.address);
     pair.load.await_acks(100, CLIENT_DEADLINE)?;
     let failed = Pair::partitions_in(&pair.failing)?;
@@ -216,28 +231,26 @@ fn is_of(event: &Event, partitions: &[i32]) -> bool {
 pub(super) fn injected(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
     // Two dirty segments are synced themselves; six go through the write-ahead file.
     let faults = [
-        ("committer", "fdatasync", "EIO", 4),
-        ("committer", "fdatasync", "ENOSPC", 12),
-        ("committer", "pwritev", "EIO", 12),
+        (SECOND_COMMITTER, "fdatasync", "EIO", 4),
+        (SECOND_COMMITTER, "fdatasync", "ENOSPC", 12),
+        (SECOND_COMMITTER, "pwritev", "EIO", 12),
         ("loop", "pwritev", "EIO", 4),
         ("loop", "pwritev", "ENOSPC", 4),
     ];
     for (thread, call, error, partitions) in faults {
         inject(scene, thread, call, error, partitions)
-            .during(format!("{call} by a {thread} fails with {error}, {partitions} partitions"))?;
+            .during(format!("{call} by {thread} fails with {error}, {partitions} partitions"))?;
     }
     Ok(())
 }
 
 fn inject(scene: &Scene<'_>, thread: &str, call: &str, error: &str, partitions: i32) -> Result<(), Fault> {
     let failing = scene.path(&format!("failing-{thread}-{call}-{error}"));
-    let mut pair = Pair::start(scene, &failing, Cast { partitions, ..cast() })?;
-    pair.load.open(&pair.node()?.address);
-    pair.load.await_acks(SOME, CLIENT_DEADLINE)?;
+    // A loop writes to both log dirs, so either may fail. The node would end with the one that has its metadata.
+    let metadata = scene.path("metadata");
+    let mut pair = Pair::start(scene, &failing, &metadata, Cast { partitions, ..cast() })?;
     let trace = scene.path(&format!("{thread}-{call}-{error}.strace"));
-    let threads = strace::threads(pair.node()?.running.pid(), thread)?;
-    let Some(victim) = threads.last().copied() else { return fail(format!("no thread is called {thread}")) };
-    let tracer = strace::inject(victim, call, error, 10, &trace)?;
+    let tracer = pair.inject_under_load(thread, call, error, &trace)?;
     let at = strace::await_injected(&trace, CLIENT_DEADLINE)?;
     let dirs: Vec<PathBuf> = pair.plan.dirs.clone();
     let hit = dirs.iter().find(|dir| at.contains(&dir.display().to_string()));
@@ -250,14 +263,27 @@ fn inject(scene: &Scene<'_>, thread: &str, call: &str, error: &str, partitions: 
     // confirmed.
     let after = strace::after_injected(&trace)?;
     let file = at.split_once('<').and_then(|(_, rest)| rest.split_once('>')).map_or("", |(file, _)| file);
-    let place = if thread == "committer" { hit.display().to_string() } else { file.to_owned() };
+    let place = if thread == SECOND_COMMITTER { hit.display().to_string() } else { file.to_owned() };
     let again = after.iter().find(|line| line.contains(&place));
     ensure(again.is_none(), || format!("{} after {at}", again.cloned().unwrap_or_default()))?;
     tracer.kill()?;
     pair.kill()?;
     pair.recovers(&failed)?;
-    for dir in dirs {
-        std::fs::remove_dir_all(&dir).during(dir.display())?;
+    for dir in dirs.iter().chain([&metadata]) {
+        std::fs::remove_dir_all(dir).during(dir.display())?;
     }
     Ok(())
+}
+
+/// A partition's sync fails in the log dir that has the metadata log too: the node ends and says why.
+pub(super) fn beside_metadata(scene: &Scene<'_>, _options: &Options) -> Result<(), Fault> {
+    let failing = scene.path("failing");
+    let mut pair = Pair::start(scene, &failing, &failing, cast())?;
+    let tracer = pair.inject_under_load(SECOND_COMMITTER, "fdatasync", "EIO", &scene.path("sync.strace"))?;
+    let running = &pair.node()?.running;
+    running.await_line(CLIENT_DEADLINE, |line| line.starts_with("thalweg: the metadata log failed").then_some(()))?;
+    running.await_end(CLIENT_DEADLINE)?;
+    tracer.kill()?;
+    pair.kill()?;
+    pair.recovers(&[])
 }
