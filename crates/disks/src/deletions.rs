@@ -27,6 +27,11 @@ impl Deletions {
         self.waiting.lock().push((due, deletion));
     }
 
+    /// Whether nothing waits to be removed.
+    pub fn is_empty(&self) -> bool {
+        self.waiting.lock().is_empty()
+    }
+
     /// Removes what is due from `dir`. While its disk has no room, it also removes all that no consumer is reading:
     /// producers are refused until then, and told to delete something. [`Deletions::add`] does not wait for this.
     /// Deletions that are left when the node no longer `goes_on` are for its next start.

@@ -196,6 +196,20 @@ impl ControllerLink {
         self.quorum.submit_and_sync(|controller, log_end| self.decide(controller, log_end, (version, NODE), request))
     }
 
+    /// As [`ControllerLink::ask_and_sync`], for a request that shares the sync of the next one. The answer counts only
+    /// once that has returned.
+    ///
+    /// # Errors
+    /// As [`ControllerLink::ask`].
+    pub fn ask_before_sync<R: ControllerRequest>(
+        &self,
+        version: i16,
+        request: &R,
+    ) -> Result<R::Response<'static>, Refusal> {
+        let decide = |controller: &mut _, log_end| self.decide(controller, log_end, (version, NODE), request);
+        self.quorum.decide(&mut self.quorum.inner.lock(), decide)
+    }
+
     fn decide<R: ControllerRequest>(
         &self,
         controller: &mut controller::Controller,

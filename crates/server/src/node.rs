@@ -10,6 +10,7 @@ mod flush;
 mod lifecycle;
 mod metrics_http;
 mod observation;
+mod on_demand;
 pub(crate) mod priority;
 mod scrape;
 mod state;
@@ -33,6 +34,7 @@ use disks::RecoveryProgress;
 use flush::flush_logs;
 use net::{ClientSecurity, ShutdownTrigger, TlsServer, UserLogin};
 use observation::Observation;
+use on_demand::OnDemand;
 use parking_lot::{Condvar, Mutex};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use security::Mechanism;
@@ -123,6 +125,8 @@ pub struct Node {
     committers: Vec<JoinHandle<()>>,
     flushers: Vec<JoinHandle<()>>,
     housekeeping: Vec<JoinHandle<()>>,
+    /// The cleaners, and the removal of deleted files.
+    chores: Vec<Arc<OnDemand>>,
     coordinators: Option<JoinHandle<()>>,
     publisher: Option<JoinHandle<()>>,
     /// The quorum's turns, and the copying of replicas: where there may be other nodes.
@@ -132,7 +136,7 @@ pub struct Node {
     /// The threads of tiered storage, and what ends each.
     tiers: Vec<(oneshot::Sender<()>, JoinHandle<()>)>,
     /// The sampler of the lag of groups, and what ends it.
-    lag: Option<(oneshot::Sender<()>, JoinHandle<()>)>,
+    lag: Option<(oneshot::Sender<()>, Arc<OnDemand>)>,
     stop: Arc<(Mutex<bool>, Condvar)>,
 }
 
@@ -158,6 +162,7 @@ impl Node {
             committers: Vec::new(),
             flushers: Vec::new(),
             housekeeping: Vec::new(),
+            chores: Vec::new(),
             coordinators: None,
             publisher: None,
             cluster: Vec::new(),
@@ -176,10 +181,11 @@ impl Node {
             node.start_quorum(is_cluster)?;
             node.start_replicas().map_err(StartError::Threads)?;
         }
+        node.prepare_chores();
+        node.prepare_lag();
         node.start_housekeeping(registration).map_err(StartError::Threads)?;
         node.start_coordinators().map_err(StartError::Threads)?;
         node.start_tiers()?;
-        node.start_lag().map_err(StartError::Threads)?;
         // A start reads and opens much that is not kept.
         (environment.release_memory)(true);
         if !is_cluster {
@@ -353,7 +359,7 @@ impl Node {
         // It writes its last minutes, while partitions take records.
         if let Some((end, thread)) = self.lag.take() {
             drop(end);
-            join(thread);
+            thread.join();
         }
         // A copy that is under way is given up: the next start finds what it leaves.
         for (end, thread) in self.tiers.drain(..) {
@@ -380,6 +386,7 @@ impl Node {
         *self.stop.0.lock() = true;
         self.stop.1.notify_all();
         self.housekeeping.drain(..).for_each(join);
+        self.chores.drain(..).for_each(|chore| chore.join());
         self.broker.rights.audit.flush(true);
     }
 }

@@ -83,6 +83,8 @@ pub(crate) struct Partitions {
     pub(crate) assignments: Assignments,
     /// Whether the records of any topic have had to name schemas since the start: most nodes need not look.
     want_schemas: AtomicBool,
+    /// Whether any topic has been a compacted one since the start.
+    may_be_compacted: AtomicBool,
     /// Logs that were opened ahead of their partitions.
     ahead: Ahead,
     /// Folders whose logs could not be opened, with their topic and what the checkpoints say of them. They are not
@@ -122,6 +124,7 @@ impl Partitions {
             cordoned: Mutex::default(),
             assignments: Assignments::default(),
             want_schemas: AtomicBool::new(false),
+            may_be_compacted: AtomicBool::new(false),
             ahead,
             unopened: Mutex::default(),
             moves,
@@ -137,6 +140,11 @@ impl Partitions {
     /// Whether there may be topics whose records have to name schemas.
     pub(crate) fn want_schemas(&self) -> bool {
         self.want_schemas.load(Ordering::Relaxed)
+    }
+
+    /// Whether there may be logs to compact.
+    pub(crate) fn may_be_compacted(&self) -> bool {
+        self.may_be_compacted.load(Ordering::Relaxed)
     }
 
     /// Counts of a topic's records that clients have written and read here.
@@ -311,6 +319,7 @@ impl Partitions {
         if of_topic.keys_have_schemas || of_topic.values_have_schemas {
             self.want_schemas.store(true, Ordering::Relaxed);
         }
+        self.may_be_compacted.fetch_or(of_topic.compact, Ordering::Relaxed);
         (Arc::new(of_topic), Arc::new(LogConfig { left_out: self.left_out.logs, ..log }))
     }
 }

@@ -482,19 +482,20 @@ fn registration(config: &NodeConfig, dirs: &Dirs, addresses: &Addresses, incarna
     Registration { broker, controller }
 }
 
-/// Registers the broker and the controller of the quorum's only voter, and unfences the broker.
+/// Registers the broker and the controller of the quorum's only voter, and unfences the broker, all with one sync.
 fn register(controller: &ControllerLink, registration: &Registration) -> Result<BrokerEpoch, StartError> {
-    let broker = registration.broker.as_ref();
-    let epoch = broker.map(|request| controller.ask_and_sync(REGISTRATION_VERSION, request)).transpose()?;
+    let Some(request) = &registration.broker else {
+        registration.controller.as_ref().map(|request| controller.ask_and_sync(0, request)).transpose()?;
+        return Ok(BrokerEpoch::NONE);
+    };
+    let broker_epoch = controller.ask_before_sync(REGISTRATION_VERSION, request)?.broker_epoch;
     if let Some(request) = &registration.controller {
-        controller.ask_and_sync(0, request)?;
+        controller.ask_before_sync(0, request)?;
     }
-    let Some((request, response)) = broker.zip(epoch) else { return Ok(BrokerEpoch::NONE) };
-    let broker_epoch = response.broker_epoch;
     let heartbeat = BrokerHeartbeatRequest {
         broker_id: request.broker_id,
         broker_epoch,
-        // Published with the answer.
+        // Published before anything is served.
         current_metadata_offset: broker_epoch,
         ..BrokerHeartbeatRequest::default()
     };

@@ -3,11 +3,14 @@
 use super::background::{Background, remove_due};
 use super::build::sync_round;
 use super::lifecycle::{Lifecycle, Registration, stage};
+use super::on_demand::OnDemand;
 use super::{Node, StartError, cleaner, flush, priority};
 use crate::api::service::NodeService;
 use crate::broker::Broker;
+use crate::coordinators::Hosted;
 use crate::replicas::{Replicas, Syncs};
 use crate::{coordinators, lag, tiers};
+use group::Groups;
 use net::{ConnectionLoop, Shutdown, ShutdownTrigger};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -108,21 +111,24 @@ impl Node {
         })
     }
 
-    /// Starts the sampler of the lag of groups. It ends by itself once it is told to, for it has to write then.
-    pub(super) fn start_lag(&mut self) -> std::io::Result<()> {
+    /// The sampler of the lag of groups, for when there may be groups. It ends by itself once it is told to, for it has
+    /// to write then.
+    pub(super) fn prepare_lag(&mut self) {
         let config = &self.broker.config;
         if !config.roles.broker || config.value("thalweg.group.lag.history") != Some("true") {
-            return Ok(());
+            return;
         }
-        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
         let (end, ended) = oneshot::channel::<()>();
         let broker = Arc::clone(&self.broker);
         let body = move || {
             priority::give_way();
-            runtime.block_on(lag::run(broker, ended));
+            match tokio::runtime::Builder::new_current_thread().enable_all().build() {
+                Ok(runtime) => runtime.block_on(lag::run(broker, ended)),
+                Err(error) => broker.halt.set(format!("the sampler of the lag of groups cannot be started: {error}")),
+            }
         };
-        self.lag = Some((end, std::thread::Builder::new().name("lag".into()).spawn(body)?));
-        Ok(())
+        let has_groups = |broker: &Broker| broker.quorum.borrowed_image().topics().by_name(Groups::TOPIC).is_some();
+        self.lag = Some((end, Arc::new(OnDemand::new("lag".into(), has_groups, body))));
     }
 
     /// Runs `work` on a thread of its own until the node stops.
@@ -147,24 +153,34 @@ impl Node {
         Ok(())
     }
 
-    /// Housekeeping has a heartbeat to send, and removing ten thousand folders takes seconds: each has a thread.
+    /// Housekeeping also starts the threads that were prepared, once they are needed.
     pub(super) fn start_housekeeping(&mut self, registration: Registration) -> std::io::Result<()> {
         let lifecycle = Lifecycle::new(Arc::clone(&self.broker), registration);
         let mut background = Background::new(Arc::clone(&self.broker), lifecycle);
         let broker = Arc::clone(&self.broker);
-        self.each_tick("housekeeping", move |_| {
+        let prepared: Vec<_> = self.chores.iter().chain(self.lag.iter().map(|(_, lag)| lag)).cloned().collect();
+        let body = self.each_tick(move |_| {
             let _vital = broker.halt.on_panic("housekeeping");
             background.tick(broker.clock.monotonic(), broker.clock.wall());
+            prepared.iter().for_each(|thread| thread.look(&broker));
             if broker.stage.load(Ordering::Acquire) == stage::SERVING { TICK } else { SHORT_TICK }
-        })?;
+        });
+        self.housekeeping.push(std::thread::Builder::new().name("housekeeping".into()).spawn(body)?);
+        self.start_mover()
+    }
+
+    /// Housekeeping has a heartbeat to send, so work that takes seconds has threads of its own: removing ten thousand
+    /// folders, and compacting logs.
+    pub(super) fn prepare_chores(&mut self) {
         let broker = Arc::clone(&self.broker);
-        self.each_tick("deletions", move |goes_on| {
+        let body = self.each_tick(move |goes_on| {
             let _vital = broker.halt.on_panic("the removal of deleted files");
             remove_due(&broker, goes_on);
             TICK
-        })?;
-        self.start_mover()?;
-        (0..self.broker.log_dirs.len()).try_for_each(|at| self.start_cleaner(at))
+        });
+        let has_deleted = |broker: &Broker| broker.log_dirs.iter().any(|handle| !handle.deletions.is_empty());
+        self.chores.push(Arc::new(OnDemand::new("deletions".into(), has_deleted, body)));
+        (0..self.broker.log_dirs.len()).for_each(|at| self.prepare_cleaner(at));
     }
 
     /// Moves replicas between log dirs, where there are several.
@@ -173,18 +189,20 @@ impl Node {
             return Ok(());
         }
         let broker = Arc::clone(&self.broker);
-        self.each_tick("log-dir-moves", move |_| match broker.partitions.go_on_moving(&broker) {
+        let body = self.each_tick(move |_| match broker.partitions.go_on_moving(&broker) {
             true => Duration::ZERO,
             false => crate::partitions::REST,
-        })
+        });
+        self.housekeeping.push(std::thread::Builder::new().name("log-dir-moves".into()).spawn(body)?);
+        Ok(())
     }
 
     /// A cleaner for each log dir, so that no disk waits for another.
-    fn start_cleaner(&mut self, at: usize) -> std::io::Result<()> {
+    fn prepare_cleaner(&mut self, at: usize) {
         let (broker, stop) = (Arc::clone(&self.broker), Arc::clone(&self.stop));
         let backoff = Duration::from_millis(u64::try_from(broker.config.number("log.cleaner.backoff.ms")).unwrap_or(0));
         let mut is_new = true;
-        self.each_tick(&format!("cleaner-{at}"), move |_| {
+        let body = self.each_tick(move |_| {
             if std::mem::take(&mut is_new) {
                 priority::give_way();
             }
@@ -197,18 +215,19 @@ impl Node {
             };
             let thread = cleaner::Thread { pause: &pause, in_spare_time: &priority::in_spare_time };
             if cleaner::clean_one(&broker, at, thread) { Duration::ZERO } else { backoff }
-        })
+        });
+        let has_compacted = |broker: &Broker| broker.partitions.may_be_compacted();
+        self.chores.push(Arc::new(OnDemand::new(format!("cleaner-{at}"), has_compacted, body)));
     }
 
-    /// Calls `work` on a thread of its own again and again until the node stops, and tells it whether the node goes on.
-    /// It says how long to wait for the next time.
-    fn each_tick(
-        &mut self,
-        name: &str,
-        mut work: impl FnMut(&dyn Fn() -> bool) -> Duration + Send + 'static,
-    ) -> std::io::Result<()> {
+    /// The body of a thread that calls `work` again and again until the node stops, and tells it whether the node goes
+    /// on. `work` says how long to wait for the next time.
+    fn each_tick<W>(&self, mut work: W) -> impl FnOnce() + Send + use<W>
+    where
+        W: FnMut(&dyn Fn() -> bool) -> Duration + Send + 'static,
+    {
         let stop = Arc::clone(&self.stop);
-        let body = move || {
+        move || {
             let (is_stopping, told) = &*stop;
             let goes_on = || !*is_stopping.lock();
             while goes_on() {
@@ -218,9 +237,7 @@ impl Node {
                     let _timed_out = told.wait_for(&mut is_stopping, pause);
                 }
             }
-        };
-        self.housekeeping.push(std::thread::Builder::new().name(name.into()).spawn(body)?);
-        Ok(())
+        }
     }
 
     pub(super) fn start_cold_readers(&mut self) -> std::io::Result<()> {

@@ -1,0 +1,55 @@
+//! Threads that many nodes never have work for. Housekeeping starts each once there is some, so that neither a start
+//! nor a node at rest pays for it.
+
+use crate::broker::Broker;
+use parking_lot::Mutex;
+use std::thread::JoinHandle;
+
+/// Says whether a thread has work. It is asked at every tick of housekeeping, so it has to be cheap.
+type IsNeeded = Box<dyn Fn(&Broker) -> bool + Send>;
+
+enum State {
+    Unneeded {
+        name: String,
+        is_needed: IsNeeded,
+        body: Box<dyn FnOnce() + Send>,
+    },
+    Running(JoinHandle<()>),
+    /// It was joined, or never will be started.
+    Over,
+}
+
+/// A thread that runs from when it is first needed until the node stops.
+pub(super) struct OnDemand(Mutex<State>);
+
+impl OnDemand {
+    pub(super) fn new(
+        name: String,
+        is_needed: impl Fn(&Broker) -> bool + Send + 'static,
+        body: impl FnOnce() + Send + 'static,
+    ) -> OnDemand {
+        OnDemand(Mutex::new(State::Unneeded { name, is_needed: Box::new(is_needed), body: Box::new(body) }))
+    }
+
+    /// Starts the thread if it is needed by now. The node halts if the system refuses it.
+    pub(super) fn look(&self, broker: &Broker) {
+        let mut state = self.0.lock();
+        *state = match std::mem::replace(&mut *state, State::Over) {
+            State::Unneeded { name, is_needed, body } if is_needed(broker) => {
+                match std::thread::Builder::new().name(name.clone()).spawn(body) {
+                    Ok(thread) => State::Running(thread),
+                    Err(error) => return broker.halt.set(format!("thread {name} cannot be started: {error}")),
+                }
+            }
+            other => other,
+        };
+    }
+
+    /// Waits for the thread, which must have been told to end. One that does not run yet never will.
+    pub(super) fn join(&self) {
+        let state = std::mem::replace(&mut *self.0.lock(), State::Over);
+        if let State::Running(thread) = state {
+            super::join(thread);
+        }
+    }
+}
