@@ -15,11 +15,14 @@ use crate::wire::batch;
 use conformance::fault::{During, Fault};
 use rustix::fs::Advice;
 use std::path::Path;
+use std::rc::Rc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 /// Size of the log that readers read again and again.
 const LOG_BYTES: u64 = 256 << 20;
+/// What one log grows by before the next has its turn.
+const TURN_BYTES: u64 = 4 << 20;
 const BATCH_BYTES: usize = 64 << 10;
 const TOPIC: &str = "tail";
 const COLD: &str = "cold";
@@ -53,9 +56,7 @@ fn tail(
     readers: i32,
 ) -> Result<Row, Fault> {
     let contestants = lab.contestants(work, ours)?;
-    for on in &contestants {
-        fill(on, TOPIC)?;
-    }
+    fill(&contestants, TOPIC)?;
     let case = Case {
         workload,
         name: name.to_owned(),
@@ -75,21 +76,29 @@ fn tail(
     Ok(row)
 }
 
-/// A log of known bytes, looked at by the second reader before anybody is measured on it.
-fn fill(on: &Contestant, topic: &str) -> Result<(), Fault> {
-    admin::create(&on.address, topic, 1, &[])?;
+/// Gives each a log of known bytes, which the second reader looks at before anybody is measured on it.
+///
+/// The logs grow in turns. The kernel hands out its most scattered memory first, and a log in it is sent about 5 %
+/// slower in every round: filled one after the other, a build lost against a copy of itself.
+fn fill(contestants: &[Rc<Contestant>], topic: &str) -> Result<(), Fault> {
+    contestants.iter().try_for_each(|on| admin::create(&on.address, topic, 1, &[]))?;
     let batch = batch::batch(BATCH_BYTES, 100);
     let plan = Plan { topic, acks: -1, depth: 5, partitions: 0..1, batch: &batch };
-    let counts = pipeline(&on.address, &plan, &Until::new(Duration::from_secs(60), LOG_BYTES))?;
-    check(&on.address, topic, 0, &Expected::copies(&batch, counts.requests)).during(format!("filling {}", on.name))
+    let mut batches = vec![0; contestants.len()];
+    for _ in 0..LOG_BYTES / TURN_BYTES {
+        for (on, batches) in contestants.iter().zip(&mut batches) {
+            *batches += pipeline(&on.address, &plan, &Until::new(Duration::from_secs(60), TURN_BYTES))?.requests;
+        }
+    }
+    contestants.iter().zip(batches).try_for_each(|(on, batches)| {
+        check(&on.address, topic, 0, &Expected::copies(&batch, batches)).during(format!("filling {}", on.name))
+    })
 }
 
 /// One record a millisecond through one topic while another's log is read from the disk.
 fn cold_beside_hot(lab: &Lab<'_>) -> Result<Row, Fault> {
     let contestants = lab.contestants(ceiling::APPEND, Ours::PageCache)?;
-    for on in &contestants {
-        fill(on, COLD)?;
-    }
+    fill(&contestants, COLD)?;
     let case = Case {
         workload: "cold-beside-hot",
         name: "cold-beside-hot".to_owned(),
