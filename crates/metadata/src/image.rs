@@ -14,6 +14,7 @@ use protocol::messages::register_broker_record::RegisterBrokerRecord;
 use protocol::messages::register_controller_record::RegisterControllerRecord;
 use protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
 use protocol::metadata_record::MetadataRecord;
+use std::collections::BTreeMap;
 use std::sync::Arc;
 
 /// The last record that an image contains.
@@ -90,7 +91,8 @@ pub type QuotaEntity = Vec<(String, Option<String>)>;
 pub struct MetadataImage {
     pub(crate) provenance: Provenance,
     pub(crate) features: OrdMap<String, i16>,
-    pub(crate) brokers: OrdMap<NodeId, Arc<BrokerRegistration>>,
+    /// Few, and gone through for every Metadata request: an `OrdMap` allocates for that.
+    pub(crate) brokers: Arc<BTreeMap<NodeId, Arc<BrokerRegistration>>>,
     pub(crate) controllers: OrdMap<NodeId, Arc<RegisterControllerRecord<'static>>>,
     pub(crate) topics: Topics,
     pub(crate) configs: OrdMap<ConfigResource, OrdMap<String, String>>,
@@ -109,7 +111,7 @@ impl Default for MetadataImage {
         Self {
             provenance: Provenance { offset: Offset::NONE, epoch: LeaderEpoch::NONE, timestamp: Timestamp::NONE },
             features: OrdMap::new(),
-            brokers: OrdMap::new(),
+            brokers: Arc::default(),
             controllers: OrdMap::new(),
             topics: Topics::default(),
             configs: OrdMap::new(),
@@ -298,11 +300,11 @@ impl MetadataImage {
             MetadataRecord::RegisterBroker(r) => {
                 changes.brokers.insert(NodeId(r.broker_id));
                 let record = r.clone().into_owned();
-                self.brokers.insert(NodeId(r.broker_id), Arc::new(BrokerRegistration { record }));
+                Arc::make_mut(&mut self.brokers).insert(NodeId(r.broker_id), Arc::new(BrokerRegistration { record }));
             }
             MetadataRecord::UnregisterBroker(r) => {
                 changes.brokers.insert(NodeId(r.broker_id));
-                self.brokers.remove(&NodeId(r.broker_id));
+                Arc::make_mut(&mut self.brokers).remove(&NodeId(r.broker_id));
             }
             MetadataRecord::FenceBroker(r) => self.change_broker(r.id, changes, |broker| broker.fenced = true),
             MetadataRecord::UnfenceBroker(r) => self.change_broker(r.id, changes, |broker| broker.fenced = false),
@@ -397,15 +399,14 @@ impl MetadataImage {
         change: impl FnOnce(&mut RegisterBrokerRecord<'static>),
     ) {
         changes.brokers.insert(NodeId(id));
-        if let Some(broker) = self.brokers.get_mut(&NodeId(id)) {
+        if let Some(broker) = Arc::make_mut(&mut self.brokers).get_mut(&NodeId(id)) {
             change(&mut Arc::make_mut(broker).record);
         }
     }
 
     fn change_partition(&mut self, r: &PartitionChangeRecord, changes: &mut Changes) {
         changes.topics.insert(r.topic_id);
-        let found = self.topics.by_id(r.topic_id).and_then(|topic| topic.partition(r.partition_id));
-        let Some(mut partition) = found.cloned() else { return };
+        let Some(partition) = self.topics.partition_mut(r.topic_id, r.partition_id) else { return };
         let nodes = |ids: &Vec<i32>| ids.iter().copied().map(NodeId).collect::<Vec<_>>();
         let set = |target: &mut Vec<NodeId>, given: &Option<Vec<i32>>| {
             if let Some(ids) = given {
@@ -430,7 +431,6 @@ impl MetadataImage {
             partition.leader_recovery_state = r.leader_recovery_state;
         }
         partition.partition_epoch = partition.partition_epoch.saturating_add(1);
-        self.topics.set_partition(r.topic_id, r.partition_id, partition);
     }
 
     fn clear_elr(&mut self, topic: &str, changes: &mut Changes) {

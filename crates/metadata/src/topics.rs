@@ -140,6 +140,11 @@ impl Topics {
         Some(Arc::clone(&topic.name))
     }
 
+    /// A partition, to be changed. It is copied only while another image shares it.
+    pub(crate) fn partition_mut(&mut self, id: Uuid, index: i32) -> Option<&mut PartitionRegistration> {
+        Arc::make_mut(self.by_id.get_mut(&id)?).partitions.get_mut(&index).map(Arc::make_mut)
+    }
+
     pub(crate) fn set_partition(&mut self, id: Uuid, index: i32, partition: PartitionRegistration) {
         if let Some(topic) = self.by_id.get_mut(&id) {
             Arc::make_mut(topic).partitions.insert(index, Arc::new(partition));

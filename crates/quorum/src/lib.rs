@@ -57,9 +57,6 @@ pub const METADATA_DIR: &str = "__cluster_metadata-0";
 /// An empty file there: this disk has been a voter's, so `controller.quorum.auto.join.enable` does not add it again.
 const JOINED: &str = "auto-joined";
 
-/// Records that room is kept for while none waits.
-const PENDING_KEPT: usize = 64;
-
 struct Inner {
     quorum: Quorum,
     log: Log,
@@ -445,13 +442,10 @@ impl MetadataQuorum {
     /// Gives everything below `high_watermark` to the publisher.
     fn hand_over(&self, inner: &mut Inner, high_watermark: Offset) {
         let committed = inner.pending.partition_point(|entry| entry.provenance.offset < high_watermark);
-        let entries: Vec<Entry> = inner.pending.drain(..committed).collect();
-        let is_all = inner.pending.is_empty();
-        if is_all {
-            // Ten thousand partitions that are made at once, or read at start, would leave room for as many here for
-            // good.
-            inner.pending.shrink_to(PENDING_KEPT);
-        }
+        let is_all = committed == inner.pending.len();
+        // All of them are handed over with their memory: a start reads megabytes, which are neither copied nor kept.
+        let entries: Vec<Entry> =
+            if is_all { std::mem::take(&mut inner.pending).into() } else { inner.pending.drain(..committed).collect() };
         let image = (is_all && inner.quorum.is_leader()).then(|| inner.controller.image().clone());
         let up_to = Awaited { end: high_watermark, epoch: inner.quorum.epoch() };
         self.publisher.hand_over(Committed { entries, up_to, image, is_snapshot: false });

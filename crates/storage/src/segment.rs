@@ -83,6 +83,11 @@ pub(crate) struct Segment {
     pub(crate) has_aborted: bool,
 }
 
+/// As [`Segment::can_hold`], of a segment that begins at `base`.
+pub(crate) fn is_in_reach(base: Offset, offset: Offset) -> bool {
+    offset.0.checked_sub(base.0).is_some_and(|relative| (0..=i64::from(i32::MAX)).contains(&relative))
+}
+
 impl Segment {
     /// A new, empty segment; its files are made at once, so that Kafka finds them.
     pub(crate) fn create(disk: &dyn Disk, folder: &Folder, base: Offset) -> Result<Segment, DiskError> {
@@ -324,7 +329,7 @@ impl Segment {
 
     /// Whether `offset` can still be written relative to the base.
     pub(crate) fn can_hold(&self, offset: Offset) -> bool {
-        offset.0.checked_sub(self.base.0).is_some_and(|relative| (0..=i64::from(i32::MAX)).contains(&relative))
+        is_in_reach(self.base, offset)
     }
 
     /// Reads the header at `position`; `None` at the end.

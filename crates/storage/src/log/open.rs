@@ -11,7 +11,7 @@ use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{Index, OffsetEntry};
 use crate::producers::ProducerStates;
-use crate::segment::Segment;
+use crate::segment::{Segment, is_in_reach};
 use base::{LeaderEpoch, Offset};
 use std::path::Path;
 use std::sync::Arc;
@@ -202,21 +202,22 @@ impl Log {
         let mut end = segment.base;
         let mut position = segment.offsets.last().map_or(0, |entry| u64::try_from(entry.position).unwrap_or(0));
         let log_path = folder.file(segment.base, "log");
-        loop {
-            let found = segment.scan(disk.as_ref(), &folder, position, |_| true);
-            match found {
-                Ok(None) => break,
-                Ok(Some(found)) => {
-                    if !segment.can_hold(found.header.last_offset()) {
-                        let what = format!("offset {} follows offset {end}", found.header.base_offset);
-                        return Err(corrupt(log_path, found.position, what));
-                    }
-                    end = found.header.next_offset();
-                    position = found.position + found.header.size as u64;
-                }
-                Err(ReadError::Disk(error)) => return Err(error.into()),
-                Err(error) => return Err(corrupt(log_path, position, error)),
+        let base = segment.base;
+        let misfit = segment.scan(disk.as_ref(), &folder, position, |header| {
+            let fits = is_in_reach(base, header.last_offset());
+            if fits {
+                (end, position) = (header.next_offset(), position + header.size as u64);
             }
+            !fits
+        });
+        match misfit {
+            Ok(None) => {}
+            Ok(Some(found)) => {
+                let what = format!("offset {} follows offset {end}", found.header.base_offset);
+                return Err(corrupt(log_path, found.position, what));
+            }
+            Err(ReadError::Disk(error)) => return Err(error.into()),
+            Err(error) => return Err(corrupt(log_path, position, error)),
         }
         if position > segment.size {
             return Err(corrupt(log_path, position, "the last batch is cut off though the log was closed"));

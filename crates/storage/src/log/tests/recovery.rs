@@ -343,3 +343,21 @@ fn older_records_after_a_clean_start_do_not_hide_newer_ones_before_it() {
     assert_eq!(log.offset_for_time(Timestamp(3_000)).unwrap().map(|found| found.offset), Some(Offset(0)));
     assert_eq!(read_all(&mut log, Offset(4)).len(), 0);
 }
+
+#[test]
+fn a_clean_start_reads_the_batches_after_the_last_index_entry_at_once() {
+    let reads_with = |batches: i64| {
+        let disk = FaultyMemDisk::new(1);
+        let mut log = new_log(&disk);
+        log.reconfigure(LogConfig::default());
+        for _ in 0..batches {
+            append(&mut log, 1, 10);
+        }
+        sync(&disk, &mut log);
+        log.close().unwrap();
+        let before = disk.reads();
+        assert_eq!(reopen(&disk, true, Offset(batches)).unwrap().0.log_end(), Offset(batches));
+        disk.reads() - before
+    };
+    assert_eq!(reads_with(30), reads_with(1));
+}
