@@ -161,6 +161,19 @@ pub struct ProducerStates {
 }
 
 impl ProducerStates {
+    /// The producers whose batches all lie before `offset`, so that a log that begins there cannot learn of them.
+    #[must_use]
+    pub fn before(&self, offset: Offset) -> ProducerStates {
+        let is_before = |(_, entry): &(&ProducerId, &ProducerEntry)| {
+            entry.batches.back().is_some_and(|last| last.last_offset < offset)
+                && entry.txn_first_offset.is_none_or(|first| first < offset)
+        };
+        let producers: BTreeMap<_, _> =
+            self.producers.iter().filter(is_before).map(|(id, entry)| (*id, entry.clone())).collect();
+        let open = producers.iter().filter_map(|(id, entry)| Some((entry.txn_first_offset?, *id))).collect();
+        ProducerStates { producers, open, ended: BTreeMap::new() }
+    }
+
     /// Checks a batch against what is known.
     ///
     /// # Errors

@@ -329,6 +329,7 @@ impl Turn<'_> {
         let options = LogOptions { folder, config, recovery_point, log_start, compacted_to, clean: false };
         let mut copy = Log::create(Arc::clone(handle.dir.disk()), options)?;
         copy.write_topic_id(self.key.0)?;
+        copy.inherit(self.partition.producers_before(from));
         // The folder and its topic id are on disk before the metadata say that the replica is here. A start without
         // the old log dir would else find nothing, and make an empty log.
         copy.flush()?;

@@ -78,7 +78,7 @@ fn with_segments(disk: &Arc<Watched>) -> Driven {
 }
 
 /// Produces a record; its error code and offset.
-fn send(driven: &mut Driven, producer_id: i64, base_sequence: i32, dated: i64) -> (i16, i64) {
+pub(super) fn send(driven: &mut Driven, producer_id: i64, base_sequence: i32, dated: i64) -> (i16, i64) {
     let mut builder = BatchBuilder::new(BatchOptions {
         producer_id: base::ProducerId(producer_id),
         producer_epoch: base::ProducerEpoch(if producer_id < 0 { -1 } else { 0 }),

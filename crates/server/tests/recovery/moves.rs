@@ -1,5 +1,6 @@
 //! Replicas that move between the log dirs of a node, and crashes at every moment of that.
 
+use super::deletions::send;
 use super::{Driven, config, directory_id, format};
 use base::{NodeId, Uuid};
 use protocol::messages::alter_replica_log_dirs_request::{
@@ -142,6 +143,28 @@ async fn a_power_cut_at_any_moment_of_a_move_loses_nothing() {
     // Else replies are kept waiting when one poll of the test has gone on for long.
     let cuts = tokio::task::unconstrained(async { (0..).take_while(|at| cut_at(*at)).count() }).await;
     assert!(cuts > 50, "a move takes more operations of the disk than {cuts}");
+}
+
+/// The copy has no batch of such a producer, and its snapshots did not tell of it.
+#[tokio::test]
+async fn i12_a_crash_after_a_move_forgets_no_producer_whose_records_were_deleted() {
+    let disk = FaultyMemDisk::new(1);
+    format(&disk, &DIRS);
+    let mut driven = start(&disk);
+    driven.create("t", 1);
+    assert_eq!([7, 8].map(|producer| send(&mut driven, producer, 0, 1_000)), [(0, 0), (0, 1)]);
+    if driven.delete_records("t", 1).is_pending() {
+        driven.wait(2_000);
+    }
+    let to = if folders(&disk) == ["/d1/t-0"] { "/d2" } else { "/d1" };
+    assert_eq!(ask_to_move(&mut driven, to), 0);
+    (0..20).for_each(|_| turn(&mut driven));
+    assert!(folders(&disk).contains(&format!("{to}/t-0")), "{:?}", folders(&disk));
+    let left = disk.crash();
+    drop(driven);
+    let mut driven = start(&left);
+    assert_eq!([7, 8].map(|producer| send(&mut driven, producer, 0, 1_000)), [(0, 0), (0, 1)]);
+    assert_eq!(driven.ends("t"), [(1, 2)]);
 }
 
 /// A partition in `/d2` that has many small segments. The metadata log is in `/d1`.

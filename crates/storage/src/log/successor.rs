@@ -4,6 +4,7 @@ use super::Log;
 use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
 use crate::folder::Folder;
+use crate::producers::ProducerStates;
 use crate::write_ahead::WriteAhead;
 use base::{Offset, Uuid};
 use std::path::Path;
@@ -35,6 +36,13 @@ pub fn unmark_moved(disk: &dyn Disk, folder: &Path) -> Result<(), DiskError> {
 }
 
 impl Log {
+    /// Tells a new copy of the producers whose batches it will not get: see [`ProducerStates::before`]. They are in
+    /// all of its snapshots then, so a recovery knows them too.
+    pub fn inherit(&mut self, producers: ProducerStates) {
+        self.touched |= !producers.is_empty();
+        self.producers = producers;
+    }
+
     /// Marks the log as complete, before it gets the name of the one that it was copied from.
     ///
     /// # Errors

@@ -8,7 +8,7 @@ use base::{ErrorCode, Offset, Refusal, Timestamp, Uuid};
 use disks::{Committer, LogDirHandle};
 use record::Batches;
 use std::sync::Arc;
-use storage::{AppendError, DiskError, Folder, GivenUp, Log, LogConfig};
+use storage::{AppendError, DiskError, Folder, GivenUp, Log, LogConfig, ProducerStates};
 
 /// Bytes that are copied while the partition waits. More of them are copied before.
 pub(crate) const REST_BYTES_MAX: usize = 256 << 10;
@@ -43,6 +43,11 @@ impl Partition {
     pub(crate) fn for_copy(&self) -> (Arc<LogConfig>, Offset) {
         let state = self.lock();
         (Arc::clone(state.log.shared_config()), state.log.log_start())
+    }
+
+    /// The producers that a copy cannot learn of if it begins at `from`.
+    pub(crate) fn producers_before(&self, from: Offset) -> ProducerStates {
+        self.lock().log.producers().before(from)
     }
 
     /// The next batches for a copy that has the log up to `from`; `None` for a new one. Only those that are committed:
