@@ -21,7 +21,7 @@ use std::time::Duration;
 
 /// Size of the log that readers read again and again.
 const LOG_BYTES: u64 = 256 << 20;
-/// What one log grows by before the next has its turn.
+/// Bytes that one log grows by before the next has its turn.
 const TURN_BYTES: u64 = 4 << 20;
 const BATCH_BYTES: usize = 64 << 10;
 const TOPIC: &str = "tail";

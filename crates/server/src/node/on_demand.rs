@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use std::thread::JoinHandle;
 
 /// Says whether a thread has work. It is asked at every tick of housekeeping, so it has to be cheap.
-type IsNeeded = Box<dyn Fn(&Broker) -> bool + Send>;
+type IsNeeded = Box<dyn FnMut(&Broker) -> bool + Send>;
 
 enum State {
     Unneeded {
@@ -25,7 +25,7 @@ pub(super) struct OnDemand(Mutex<State>);
 impl OnDemand {
     pub(super) fn new(
         name: String,
-        is_needed: impl Fn(&Broker) -> bool + Send + 'static,
+        is_needed: impl FnMut(&Broker) -> bool + Send + 'static,
         body: impl FnOnce() + Send + 'static,
     ) -> OnDemand {
         OnDemand(Mutex::new(State::Unneeded { name, is_needed: Box::new(is_needed), body: Box::new(body) }))
@@ -34,15 +34,15 @@ impl OnDemand {
     /// Starts the thread if it is needed by now. The node halts if the system refuses it.
     pub(super) fn look(&self, broker: &Broker) {
         let mut state = self.0.lock();
-        *state = match std::mem::replace(&mut *state, State::Over) {
-            State::Unneeded { name, is_needed, body } if is_needed(broker) => {
-                match std::thread::Builder::new().name(name.clone()).spawn(body) {
-                    Ok(thread) => State::Running(thread),
-                    Err(error) => return broker.halt.set(format!("thread {name} cannot be started: {error}")),
-                }
+        let State::Unneeded { is_needed, .. } = &mut *state else { return };
+        if is_needed(broker)
+            && let State::Unneeded { name, body, .. } = std::mem::replace(&mut *state, State::Over)
+        {
+            match std::thread::Builder::new().name(name.clone()).spawn(body) {
+                Ok(thread) => *state = State::Running(thread),
+                Err(error) => broker.halt.set(format!("thread {name} cannot be started: {error}")),
             }
-            other => other,
-        };
+        }
     }
 
     /// Waits for the thread, which must have been told to end. One that does not run yet never will.

@@ -216,7 +216,16 @@ impl Node {
             let thread = cleaner::Thread { pause: &pause, in_spare_time: &priority::in_spare_time };
             if cleaner::clean_one(&broker, at, thread) { Duration::ZERO } else { backoff }
         });
-        let has_compacted = |broker: &Broker| broker.partitions.may_be_compacted();
+        // It looks for work no more often than a cleaner that runs and finds none.
+        let mut next_look = self.broker.clock.monotonic();
+        let has_compacted = move |broker: &Broker| {
+            let now = broker.clock.monotonic();
+            let is_due = now >= next_look;
+            if is_due {
+                next_look = now.plus(backoff);
+            }
+            is_due && broker.partitions.may_be_compacted()
+        };
         self.chores.push(Arc::new(OnDemand::new(format!("cleaner-{at}"), has_compacted, body)));
     }
 

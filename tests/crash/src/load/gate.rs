@@ -93,7 +93,7 @@ impl Gate {
         self.changed.notify_all();
     }
 
-    /// What each client does, one a line.
+    /// A line for each client: whether it works, and else why it rests.
     pub(super) fn report(&self) -> Vec<String> {
         let line = |(client, (visits, why)): (&usize, &(u64, Option<String>))| match why {
             Some(why) => format!("client {client} rests after connection {visits}: {why}"),
