@@ -124,6 +124,24 @@ struct Assigned {
     is_paused: bool,
     /// Raised when the position is set from outside: what is in flight is then not for it.
     generation: u64,
+    /// The topic ID and the highest leader epoch that a fetch was sent with. Metadata from a lagging broker may name an
+    /// earlier leader, which lacks the newest records (KIP-320).
+    newest_leader: (Uuid, i32),
+}
+
+impl Assigned {
+    fn state(&self) -> FetchState {
+        FetchState { position: self.position, generation: self.generation, leader: self.newest_leader }
+    }
+}
+
+/// The state of a partition when a fetch was sent. The response applies only while the state is still the same: after
+/// a leader change, fetches to the old and the new leader can be in flight for the same position.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+struct FetchState {
+    position: i64,
+    generation: u64,
+    leader: (Uuid, i32),
 }
 
 type Key = (Arc<str>, i32);
@@ -131,7 +149,7 @@ type Key = (Arc<str>, i32);
 /// A fetch that came back.
 struct Fetched {
     node: i32,
-    asked: BTreeMap<Key, (i64, u64)>,
+    asked: BTreeMap<Key, FetchState>,
     ids: BTreeMap<Uuid, Arc<str>>,
     /// `None` when it was only waited for news.
     response: Result<Option<ResponseFrame<FetchRequest<'static>>>, Error>,
@@ -214,6 +232,7 @@ impl Consumer {
             retry_at: None,
             is_paused: false,
             generation,
+            newest_leader: self.assigned.get(&key).map_or((Uuid::ZERO, -1), |before| before.newest_leader),
         };
         self.forget_ready(&key.0, key.1);
         self.assigned.insert(key, fresh);
@@ -307,7 +326,9 @@ impl Consumer {
             let known = self.client.metadata().partition(&key.0, key.1).map_or(-1, |partition| partition.leader);
             // Rare, and larger than all else here.
             let leader = if known >= 0 { known } else { Box::pin(self.client.leader(&key.0, key.1)).await? };
-            if !self.busy_nodes.contains(&leader) {
+            if !self.accept_leader(&key) {
+                self.rest([&key]);
+            } else if !self.busy_nodes.contains(&leader) {
                 by_node.entry(leader).or_default().push(key);
             }
         }
@@ -317,13 +338,30 @@ impl Consumer {
         Ok(())
     }
 
+    /// Records the leader epoch that the client's metadata has for a partition. Returns false if the consumer has
+    /// already used a later one.
+    fn accept_leader(&mut self, key: &Key) -> bool {
+        let metadata = self.client.metadata();
+        let Some(assigned) = self.assigned.get_mut(key) else { return true };
+        let (Some(topic), Some(partition)) = (metadata.topics.get(&*key.0), metadata.partition(&key.0, key.1)) else {
+            return true;
+        };
+        let (topic_id, epoch) = assigned.newest_leader;
+        // A re-created topic starts again at epoch 0, and brokers before Kafka 2.1 report no epoch.
+        let is_stale = topic.id == topic_id && (0..epoch).contains(&partition.leader_epoch);
+        if !is_stale {
+            assigned.newest_leader = (topic.id, partition.leader_epoch);
+        }
+        !is_stale
+    }
+
     fn start_fetch(&mut self, node: i32, keys: Vec<Key>) {
         let (mut asked, mut positions) = (BTreeMap::new(), BTreeMap::new());
         for key in keys {
             let Some(assigned) = self.assigned.get_mut(&key) else { continue };
             assigned.retry_at = None;
             positions.insert(key.clone(), assigned.position);
-            asked.insert(key, (assigned.position, assigned.generation));
+            asked.insert(key, assigned.state());
         }
         self.busy_nodes.insert(node);
         if let Some(news) = self.wait_with_others(node, &positions) {
@@ -401,9 +439,9 @@ impl Consumer {
             let Some(name) = name else { continue };
             for data in &topic.partitions {
                 let key = (Arc::clone(&name), data.partition_index);
-                let Some(&(position, generation)) = fetched.asked.get(&key) else { continue };
-                if self.assigned.get(&key).is_some_and(|assigned| assigned.generation == generation) {
-                    let records = self.take_partition(&frame, key, data, position).await?;
+                let Some(&asked) = fetched.asked.get(&key) else { continue };
+                if self.assigned.get(&key).is_some_and(|assigned| assigned.state() == asked) {
+                    let records = self.take_partition(&frame, key, data, asked.position).await?;
                     self.ready.extend(records);
                 }
             }

@@ -52,6 +52,8 @@ pub(crate) struct Partition {
     pub(crate) end: i64,
     pub(crate) aborted: Vec<AbortedTransaction>,
     pub(crate) is_leaderless: bool,
+    /// How often the leader has changed. It alternates between brokers 1 and 2, which share one address.
+    pub(crate) leader_changes: i32,
     /// By producer id and epoch.
     next_sequence: BTreeMap<(i64, i16), i32>,
 }
@@ -93,19 +95,21 @@ impl Broker {
         let address = state.advertised.unwrap_or_else(|| self.address.borrow().expect("it listens"));
         let partition = |(index, partition): (usize, &Partition)| MetadataResponsePartition {
             partition_index: index as i32,
-            leader_id: if partition.is_leaderless { -1 } else { 1 },
-            leader_epoch: -1,
+            leader_id: if partition.is_leaderless { -1 } else { 1 + partition.leader_changes % 2 },
+            leader_epoch: partition.leader_changes,
             replica_nodes: vec![1],
             isr_nodes: vec![1],
             ..MetadataResponsePartition::default()
         };
+        let broker = |node_id| MetadataResponseBroker {
+            node_id,
+            host: address.ip().to_string().into(),
+            port: i32::from(address.port()),
+            ..MetadataResponseBroker::default()
+        };
+        let has_second = state.partitions.iter().any(|partition| partition.leader_changes > 0);
         MetadataResponse {
-            brokers: vec![MetadataResponseBroker {
-                node_id: 1,
-                host: address.ip().to_string().into(),
-                port: i32::from(address.port()),
-                ..MetadataResponseBroker::default()
-            }],
+            brokers: (1..=1 + i32::from(has_second)).map(broker).collect(),
             controller_id: 1,
             topics: vec![MetadataResponseTopic {
                 name: Some(TOPIC.into()),

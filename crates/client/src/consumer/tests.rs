@@ -1,5 +1,5 @@
 use super::*;
-use crate::testing::{State, TOPIC, with_broker};
+use crate::testing::{Broker, Partition, State, TOPIC, with_broker};
 use base::{ProducerEpoch, ProducerId, Timestamp};
 use protocol::messages::fetch_response::AbortedTransaction;
 use record::control::{ControlType, EndTxnMarker};
@@ -174,6 +174,68 @@ async fn a_poll_that_is_given_up_loses_no_records() {
             collect(&records, &mut read).expect("is sound");
         }
         assert_eq!(read, [(0, "a".to_owned()), (1, "b".to_owned())]);
+    })
+    .await;
+}
+
+/// Sends a fetch that waits at the current leader, and does not process its response.
+async fn park_fetch(consumer: &mut Consumer, broker: &Broker) {
+    let before = broker.state.borrow().fetches;
+    consumer.start_fetches().await.expect("the leader is known");
+    while broker.state.borrow().fetches == before {
+        tokio::task::yield_now().await;
+    }
+}
+
+/// Processes the responses to all fetches in flight, and returns the records that the next poll would deliver.
+async fn drain(consumer: &mut Consumer) -> Vec<(i64, String)> {
+    while let Some(fetched) = consumer.in_flight.join_next().await {
+        consumer.take(fetched.expect("no panic")).await.expect("the response is valid");
+    }
+    let mut read = Vec::new();
+    consumer.ready.drain(..).for_each(|records| collect(&records, &mut read).expect("intact batches"));
+    read
+}
+
+#[tokio::test]
+async fn a_batch_fetched_from_the_old_and_the_new_leader_is_delivered_once() {
+    with_broker(
+        1,
+        |_| {},
+        async |client, broker| {
+            let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
+            consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("is assigned");
+            park_fetch(&mut consumer, &broker).await;
+            broker.state.borrow_mut().partitions[0].push(&batch(BatchOptions::default(), &["a", "b"]));
+            broker.state.borrow_mut().partitions[0].leader_changes = 1;
+            // Another user of the client, such as a producer, learns of the new leader.
+            client.refresh_all().await.expect("metadata");
+            park_fetch(&mut consumer, &broker).await;
+            assert_eq!(drain(&mut consumer).await, [(0, "a".to_owned()), (1, "b".to_owned())]);
+            assert_eq!(consumer.position(TOPIC, 0), Some(2));
+        },
+    )
+    .await;
+}
+
+/// A former leader lacks the newer records and would report the position as out of range, which resets it.
+#[tokio::test]
+async fn stale_metadata_does_not_send_the_consumer_back_to_a_former_leader() {
+    let prepare = |state: &mut State| {
+        state.partitions[0].push(&batch(BatchOptions::default(), &["a", "b"]));
+        state.partitions[0].leader_changes = 1;
+    };
+    with_broker(1, prepare, async |client, broker| {
+        let options = ConsumerOptions { out_of_range: OutOfRange::Earliest, ..ConsumerOptions::default() };
+        let mut consumer = Consumer::new(client.clone(), options);
+        consumer.assign(TOPIC, 0, Start::Offset(0)).await.expect("is assigned");
+        park_fetch(&mut consumer, &broker).await;
+        assert_eq!(drain(&mut consumer).await.len(), 2);
+        broker.state.borrow_mut().partitions[0] = Partition::default();
+        client.refresh_all().await.expect("metadata");
+        consumer.start_fetches().await.expect("a leader is named");
+        assert_eq!(drain(&mut consumer).await, []);
+        assert_eq!(consumer.position(TOPIC, 0), Some(2));
     })
     .await;
 }
