@@ -3,7 +3,8 @@
 //! transactional id that they share; that is up to them.
 
 use crate::{
-    Admin, Client, Consumer, ConsumerOptions, Error, Isolation, NewTopic, OutOfRange, PartitionRecords, Start,
+    Admin, Client, ConfigResource, Consumer, ConsumerOptions, Error, Isolation, NewTopic, OutOfRange, PartitionRecords,
+    Start,
 };
 use base::ErrorCode;
 use std::cell::RefCell;
@@ -12,8 +13,11 @@ use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
 
-/// The replicas of a topic that is made here, on a cluster that has as many nodes.
-const REPLICAS: usize = 3;
+/// The broker config that gives the replication factor of a new state topic. Writers use transactions, so they depend
+/// on that many brokers anyway. The number of live brokers would be too low while the cluster is starting.
+const REPLICATION_FACTOR: &str = "transaction.state.log.replication.factor";
+/// The replication factor for a client that may not read broker configs, if the cluster has that many brokers.
+const FALLBACK_REPLICATION_FACTOR: usize = 3;
 /// The pause after an error.
 const PAUSE: Duration = Duration::from_millis(500);
 /// ListOffsets' number for the end of a partition.
@@ -87,14 +91,16 @@ impl StateTopic {
 
     /// Makes the topic where it is missing, and reads it for ever.
     pub async fn follow(&self, state: &impl Fold) {
+        let mut logged = String::new();
         loop {
             let Err(error) = self.read(state).await;
             if error.code() == Some(ErrorCode::OffsetOutOfRange) {
                 tracing::warn!("{} does not go on where it ended: it is read again from its beginning", self.name);
                 state.begin_anew();
                 self.position.send_replace(-1);
-            } else {
-                tracing::warn!(%error, "{} cannot be read, and is tried again", self.name);
+            } else if error.to_string() != logged {
+                tracing::warn!(topic = self.name, %error, "failed to create or read the topic; retrying");
+                logged = error.to_string();
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -138,11 +144,10 @@ impl StateTopic {
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
             Err(error) => return Err(error),
         }
-        let replicas = self.client.metadata().brokers.len().clamp(1, REPLICAS);
         let new = NewTopic {
             name: self.name.to_owned(),
             partitions: Some(1),
-            replication_factor: i16::try_from(replicas).ok(),
+            replication_factor: Some(self.replication_factor(&admin).await?),
             configs: BTreeMap::from([("cleanup.policy".to_owned(), "compact".to_owned())]),
             ..NewTopic::default()
         };
@@ -150,6 +155,22 @@ impl StateTopic {
             Err(error) if error.code() != Some(ErrorCode::TopicAlreadyExists) => Err(error),
             _ => admin.describe_topic(self.name).await.map(drop),
         }
+    }
+
+    async fn replication_factor(&self, admin: &Admin) -> Result<i16, Error> {
+        let cluster = self.client.metadata();
+        let broker = ConfigResource::Broker(cluster.brokers.keys().next().copied());
+        let configs = match admin.describe_configs(&broker).await {
+            Err(error) if error.code() == Some(ErrorCode::ClusterAuthorizationFailed) => Vec::new(),
+            described => described?,
+        };
+        let configured = configs.iter().find(|entry| entry.name == REPLICATION_FACTOR);
+        Ok(configured.and_then(|entry| entry.value.as_deref()?.parse().ok()).unwrap_or_else(|| {
+            let replicas = cluster.brokers.len().clamp(1, FALLBACK_REPLICATION_FACTOR) as i16;
+            let topic = self.name;
+            tracing::warn!(topic, replicas, "cannot read {REPLICATION_FACTOR}; counting the live brokers instead");
+            replicas
+        }))
     }
 }
 

@@ -80,15 +80,18 @@ pub(crate) struct Input {
     next: i64,
     /// The offset after the last record that was read.
     read_to: i64,
+    /// The group's committed offset, or 0 if there is none. A restart resumes here.
+    pub(crate) committed: i64,
     /// Whether the broker has no more than was read.
     pub(crate) is_at_end: bool,
     pub(crate) is_paused: bool,
 }
 
 impl Input {
-    pub(crate) fn new(topic: usize, name: Arc<str>, position: i64) -> Input {
+    pub(crate) fn new(topic: usize, name: Arc<str>, position: i64, committed: i64) -> Input {
         let (next, read_to) = (position, position);
-        Input { topic, name, waiting: 0, waiting_bytes: 0, next, read_to, is_at_end: false, is_paused: false }
+        let (is_at_end, is_paused) = (false, false);
+        Input { topic, name, waiting: 0, waiting_bytes: 0, next, read_to, committed, is_at_end, is_paused }
     }
 
     pub(crate) fn waiting(&self) -> usize {
@@ -218,6 +221,7 @@ impl ActiveTask {
         }
         let ends = &self.changelogs;
         self.task.commit(|changelog| ends.get(&changelog).copied().unwrap_or_default());
+        self.inputs.iter_mut().for_each(|input| input.committed = input.committable());
         self.is_dirty = false;
     }
 }

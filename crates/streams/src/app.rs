@@ -124,7 +124,7 @@ impl App {
 
     /// Makes the topics that are missing.
     async fn prepare(&self, patterns: &Patterns<'_>, state: &State) -> Result<Shared, Error> {
-        let (topology, client, options) = (patterns.resolve().await?, patterns.client, &self.options);
+        let (topology, client) = (patterns.resolve().await?, patterns.client);
         let is_topic = |place: &usize| topology.patterns().all(|pattern| pattern != *place);
         let topics: Vec<&str> =
             (0..topology.topics().len()).filter(is_topic).map(|at| &*topology.topics()[at]).collect();
@@ -132,16 +132,20 @@ impl App {
         let layout = Layout::new(&topology, |topic| {
             known.topics.get(topic).and_then(|topic| i32::try_from(topic.partitions.len()).ok())
         })?;
+        let sources = layout.readers.keys().filter(|topic| !topology.is_internal(**topic));
+        let inherited = known.replication_factor(sources.map(|topic| &*topology.topics()[*topic]));
+        let replication_factor = self.options.replication_factor.or(inherited);
+        let options = Options { replication_factor, ..self.options.clone() };
         Ok(Shared {
             application: self.application.clone(),
-            internal: topics::ensure(&Admin::new(client.clone()), &known, &layout.internal, options).await?,
+            internal: topics::ensure(&Admin::new(client.clone()), &known, &layout.internal, &options).await?,
             globals: Globals::open(client, &topology, &layout, &state.stores, options.isolation()).await?,
             topology,
             layout,
-            options: options.clone(),
             stores: state.stores.clone(),
             running: Mutex::default(),
             questions: options.answers_questions.then(Questions::new),
+            options,
             counters: self.handle.counters.clone(),
             is_paused: self.handle.is_paused(),
             folder: state.folder.clone(),

@@ -59,6 +59,9 @@ pub struct Options {
     pub group_protocol: GroupProtocol,
     /// `commit.interval.ms`: the least time between two commits. The first record after a rest is committed at once.
     pub commit_interval: Duration,
+    /// `repartition.purge.interval.ms`: how often records below the committed offsets are deleted from repartition
+    /// topics.
+    pub purge_interval: Duration,
     /// `num.stream.threads`.
     pub threads: usize,
     /// Where state stands.
@@ -67,7 +70,8 @@ pub struct Options {
     pub state_dir: PathBuf,
     /// The place of the state in a process with many applications; `state_on` and `state_dir` mean nothing then.
     pub home: Option<Home>,
-    /// `replication.factor` of the topics that the application makes; `None` for the cluster's default.
+    /// `replication.factor` of the topics that the application creates. `None` uses the highest replication factor
+    /// among its source topics. Kafka Streams uses the broker's default instead, which is often 1.
     pub replication_factor: Option<i16>,
     /// `topic.*`: configs of the topics that the application makes.
     pub topic_configs: BTreeMap<String, String>,
@@ -105,6 +109,7 @@ impl Default for Options {
             guarantee: Guarantee::default(),
             group_protocol: GroupProtocol::default(),
             commit_interval: Duration::from_millis(100),
+            purge_interval: Duration::from_secs(30),
             threads: 1,
             state_on: StateOn::default(),
             state_dir: std::env::temp_dir().join("thalweg-streams"),
@@ -140,7 +145,8 @@ impl Options {
         let path = path.as_ref();
         let text = std::fs::read_to_string(path)
             .map_err(|error| Error::Invalid(format!("cannot read {}: {error}", path.display())))?;
-        Options::from_properties(&Properties::parse(&text))
+        let properties = net::resolve_placeholders(&Properties::parse(&text));
+        Options::from_properties(&properties.map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))?)
     }
 
     /// Takes over the configs of a Kafka Streams application, those of TLS and of logins among them. One that changes
@@ -151,6 +157,7 @@ impl Options {
     pub fn from_properties(properties: &Properties) -> Result<Options, Error> {
         let mut options = Options::default();
         for (name, value) in properties.iter() {
+            config::check_resolved(name, value).map_err(|error| Error::Invalid(error.to_string()))?;
             options.set(name, value)?;
         }
         let security = ClientSecurity::read(&|name| properties.get(name).map(str::to_owned));
@@ -217,6 +224,7 @@ impl Options {
                 }
             }
             "commit.interval.ms" => self.commit_interval = Duration::from_millis(number()?),
+            "repartition.purge.interval.ms" => self.purge_interval = Duration::from_millis(number()?),
             "num.stream.threads" => self.threads = value.parse().map_err(|_| wrong("a number of threads"))?,
             "state.dir" => self.state_dir = PathBuf::from(value),
             "replication.factor" => {
@@ -256,7 +264,7 @@ impl Options {
             }
             "store.questions.enable" => self.answers_questions = value.parse().map_err(|_| wrong("true or false"))?,
             // These are read together.
-            _ if ["security.", "sasl.", "ssl."].iter().any(|prefix| name.starts_with(prefix)) => {}
+            _ if ["security.", "sasl.", "ssl.", "config.providers"].iter().any(|prefix| name.starts_with(prefix)) => {}
             _ => match name.strip_prefix("topic.") {
                 Some(config) => {
                     self.topic_configs.insert(config.to_owned(), value.to_owned());

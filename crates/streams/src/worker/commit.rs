@@ -18,8 +18,6 @@ use tokio::time::{Duration, Instant};
 
 /// `transaction.timeout.ms`, as Kafka Streams has it: nobody waits longer for a thread that has died for good.
 const TRANSACTION_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often topics that regroup records are rid of those that were dealt with (`repartition.purge.interval.ms`).
-const PURGE_INTERVAL: Duration = Duration::from_secs(30);
 
 impl Shared {
     /// A producer with this transactional id. The one before it with the same id can do no more.
@@ -171,22 +169,24 @@ impl Worker {
         offsets
     }
 
-    /// Deletes records of the application's own topics that were dealt with, now and then, and beside its work.
+    /// Periodically deletes the records below the committed offsets from repartition topics, in the background.
+    ///
+    /// The read position is no safe limit: transaction markers and aborted records move it without causing a commit.
     pub(super) fn purge(&mut self) {
-        if self.purged_at.elapsed() < PURGE_INTERVAL {
+        if self.purged_at.elapsed() < self.shared.options.purge_interval {
             return;
         }
         self.purged_at = Instant::now();
         let mut done = Vec::new();
-        for task in self.tasks.values().filter(|task| !task.is_dirty) {
+        for task in self.tasks.values() {
             let ours = task.inputs.iter().filter(|input| self.shared.topology.is_internal(input.topic));
-            done.extend(ours.map(|input| (input.name.clone(), task.id.partition, input.committable())));
+            done.extend(ours.map(|input| (input.name.clone(), task.id.partition, input.committed)));
         }
         let admin = Admin::new(self.client.clone());
         tokio::task::spawn_local(async move {
             for (topic, partition, offset) in done.into_iter().filter(|(.., offset)| *offset > 0) {
                 if let Err(error) = admin.delete_records(&topic, partition, offset).await {
-                    tracing::warn!(%error, "records that were dealt with stay for now");
+                    tracing::warn!(%topic, partition, %error, "failed to purge a repartition topic; will retry");
                 }
             }
         });

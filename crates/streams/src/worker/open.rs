@@ -108,7 +108,7 @@ impl Worker {
             };
             let start = known.map_or(begin, |known| Start::Offset(known.offset));
             let position = self.consumer.assign(&name, id.partition, start).await?;
-            inputs.push(Input::new(topic, name, position));
+            inputs.push(Input::new(topic, name, position, known.map_or(0, |known| known.offset)));
         }
         Ok(inputs)
     }
