@@ -15,7 +15,7 @@ mod membership;
 
 use crate::election_state::ElectionState;
 use crate::log_epochs::LogEpochs;
-use crate::message::{EpochResponse, FetchResponse, Request, Response};
+use crate::message::{EpochResponse, FetchResponse, Request, Response, VoteResponse};
 use crate::snapshot::SnapshotId;
 use crate::voters::{VoterHistory, VoterSet};
 use base::{LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
@@ -24,6 +24,12 @@ use record::control::{ControlType, LeaderChange, LeaderVoter, Voter};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
 use std::time::Duration;
+
+/// The highest epoch that a peer's request can move this node to in one step. The epoch is stored on disk and never
+/// decreases, so a value near `i32::MAX` would leave none for later elections.
+const REQUEST_EPOCH_MAX: i32 = i32::MAX / 2;
+/// The limit for responses. It is higher so that a new node can join a quorum that has passed [`REQUEST_EPOCH_MAX`].
+const RESPONSE_EPOCH_MAX: i32 = i32::MAX / 4 * 3;
 
 /// The most fetches that wait at a leader, each of another replica. Further ones get their response at once.
 const PARKED_MAX: usize = 1_000;
@@ -315,6 +321,14 @@ impl Quorum {
 
     fn on_asked(&mut self, from: NodeId, id: RequestId, request: Request, out: &mut Vec<Output>) {
         match request {
+            Request::Vote(vote) if !self.is_plausible(vote.epoch, REQUEST_EPOCH_MAX) => {
+                let (epoch, leader, pre_vote) = (self.state.epoch, self.leader(), vote.pre_vote);
+                let response = Response::Vote(VoteResponse { epoch, leader, granted: false, pre_vote });
+                out.push(Output::Respond { request: id, response });
+            }
+            Request::BeginQuorumEpoch { epoch } if !self.is_plausible(epoch, REQUEST_EPOCH_MAX) => {
+                self.respond_with_epoch(id, out);
+            }
             Request::Vote(request) => self.on_vote(from, id, request, out),
             Request::BeginQuorumEpoch { epoch } => {
                 self.learn_leader(epoch, Some(from), out);
@@ -331,11 +345,23 @@ impl Quorum {
 
     fn on_answered(&mut self, from: NodeId, response: Response, out: &mut Vec<Output>) {
         match response {
+            Response::Vote(VoteResponse { epoch, .. })
+            | Response::Epoch(EpochResponse { epoch, .. })
+            | Response::Fetch(FetchResponse { epoch, .. })
+                if !self.is_plausible(epoch, RESPONSE_EPOCH_MAX) =>
+            {
+                self.on_unanswered(from);
+            }
             Response::Vote(response) => self.on_vote_response(from, response, out),
             Response::Epoch(response) => self.learn_leader(response.epoch, response.leader, out),
             Response::Fetch(response) => self.on_fetch_response(from, response, out),
             Response::ChangeVoters(outcome) => self.on_voters_told(from, outcome),
         }
+    }
+
+    /// Returns whether this node may adopt a peer's epoch. Above `limit`, epochs advance only one at a time.
+    fn is_plausible(&self, epoch: LeaderEpoch, limit: i32) -> bool {
+        epoch.0 <= limit.max(self.state.epoch.0.saturating_add(1))
     }
 
     fn respond_with_epoch(&self, id: RequestId, out: &mut Vec<Output>) {

@@ -171,25 +171,31 @@ impl Entry {
         }
     }
 
-    /// The record that tells of it.
-    pub(crate) fn to_record(&self) -> TransactionLogValue<'static> {
+    /// Returns the log record in `version`. Version 0 has no tagged fields, so they keep their defaults.
+    pub(crate) fn to_record(&self, version: i16) -> TransactionLogValue<'static> {
         let partitions = self.partitions.iter().map(|(topic, partitions)| PartitionsSchema {
             topic: Cow::Owned(topic.to_string()),
             partition_ids: partitions.iter().copied().collect(),
             ..PartitionsSchema::default()
         });
-        TransactionLogValue {
+        let untagged = TransactionLogValue {
             producer_id: self.producer.0.0,
-            previous_producer_id: self.previous_id.0,
-            next_producer_id: self.next_id.0,
             producer_epoch: self.producer.1.0,
             transaction_timeout_ms: self.timeout_ms,
             transaction_status: self.state.code(),
             transaction_partitions: (self.state != State::Empty).then(|| partitions.collect()),
             transaction_last_update_timestamp_ms: self.updated.0,
             transaction_start_timestamp_ms: self.started.0,
-            client_transaction_version: self.client_version,
             ..TransactionLogValue::default()
+        };
+        if version == 0 {
+            return untagged;
+        }
+        TransactionLogValue {
+            previous_producer_id: self.previous_id.0,
+            next_producer_id: self.next_id.0,
+            client_transaction_version: self.client_version,
+            ..untagged
         }
     }
 

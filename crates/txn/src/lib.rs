@@ -146,11 +146,10 @@ impl Transactions {
     /// Changes what is known of an id, and writes it down. Returns the producer as it goes on.
     fn put(&mut self, id: &TransactionalId, entry: Entry, effects: &mut Effects<Transactions>) -> Transaction {
         let producer = entry.producer;
-        let record = Record {
-            id: TransactionalId::clone(id),
-            value: Some(entry.to_record()),
-            version: i16::from(self.version >= 1),
-        };
+        // A transaction that uses the KIP-890 protocol keeps version 1 after a downgrade. Version 0 would lose the next
+        // producer ID, and the fact that the epoch was bumped.
+        let version = i16::from(self.version >= 1 || entry.bumps() || entry.next_id != ProducerId::NONE);
+        let record = Record { id: TransactionalId::clone(id), value: Some(entry.to_record(version)), version };
         self.entries.insert(TransactionalId::clone(id), entry);
         effects.append_applied(record);
         producer

@@ -1,7 +1,7 @@
 mod simulation;
 
 use super::{Input, Output, Quorum, RequestId, Settings, Timing};
-use crate::message::{FetchRequest, FetchResponse, Request, Response};
+use crate::message::{FetchRequest, FetchResponse, Request, Response, VoteRequest};
 use crate::{ElectionState, EpochEnd, LogEpochs, VoterHistory, VoterSet};
 
 use base::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, Uuid};
@@ -187,5 +187,23 @@ fn an_observer_finds_the_successor_of_a_frozen_leader_within_half_a_session() {
             let took = time_to_find_the_successor(seed, elected_at);
             assert!(took <= 1_500, "seed {seed}, elected at {elected_at}: {took} ms");
         }
+    }
+}
+
+/// An epoch near `i32::MAX` used to be stored, and the next election overflowed it at every start.
+#[test]
+fn a_peer_cannot_use_up_the_epochs() {
+    let last = EpochEnd::NOTHING;
+    let requests = |epoch| {
+        let (directory_id, voter_directory_id) = (Uuid::ZERO, Uuid::ZERO);
+        let vote = VoteRequest { epoch, directory_id, voter_directory_id, last, pre_vote: false };
+        [Request::Vote(vote), Request::BeginQuorumEpoch { epoch }]
+    };
+    for request in [i32::MAX, i32::MAX - 1, i32::MAX / 2 + 1].map(LeaderEpoch).into_iter().flat_map(requests) {
+        let (mut quorum, _) = elected(1, false, 0);
+        let (input, mut out) = (Input::Asked { from: NodeId(2), id: RequestId(1), request }, Vec::new());
+        quorum.step(Monotonic(0), Timestamp(0), input, &mut out);
+        assert!(matches!(out[..], [Output::Respond { .. }]), "{out:?}");
+        assert_eq!((quorum.epoch(), quorum.is_leader()), (LeaderEpoch(1), true));
     }
 }

@@ -52,7 +52,7 @@ fn what_kafka_has_written_is_written_again() {
         let record = read(value);
         assert_eq!(record.encode(), (bytes(KEY), Some(bytes(value))));
         let entry = Entry::of_record(record.value.as_ref().expect("no tombstone")).expect("a known state");
-        assert_eq!(entry.to_record(), sorted(&record), "nothing is left out");
+        assert_eq!(entry.to_record(1), sorted(&record), "nothing is left out");
     }
     assert_eq!(Record::decode(&bytes(KEY), None).expect("readable").expect("of this kind").value, None);
 }
