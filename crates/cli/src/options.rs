@@ -1,7 +1,7 @@
 //! Options that several commands take.
 
 use crate::clusters::Clusters;
-use crate::cmd::storage::load_properties;
+use crate::cmd::storage::{load_properties, resolve_placeholders};
 use crate::output::Failure;
 use clap::{Args, ValueEnum};
 use client::{Client, ClientOptions};
@@ -97,7 +97,8 @@ impl Connection {
                 Clusters::of_the_user()?.settings(name.as_deref())
             }
         };
-        file.map_or_else(|| Ok(Properties::default()), |file| load_properties(&file))
+        let Some(file) = file else { return Ok(Properties::default()) };
+        resolve_placeholders(&load_properties(&file)?, &file.display().to_string())
     }
 
     /// How connections are protected, and who the user is.

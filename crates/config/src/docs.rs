@@ -27,7 +27,7 @@ const TEXTS: &[(&str, &str)] = &[
     ("compression.lz4.level", "The level that lz4 compresses with, where the broker compresses."),
     ("compression.type", "The codec that batches are kept in; `producer` keeps what the producer sent, `uncompressed` keeps them plain."),
     ("compression.zstd.level", "The level that zstd compresses with, where the broker compresses."),
-    ("config.providers", "Names of plug-ins that look values of configs up elsewhere."),
+    ("config.providers", "Names of the providers that resolve placeholders in this file from environment variables, files or directories."),
     ("confluent.key.schema.validation", "Whether each key has to name a schema of the subject `TOPIC-key`; a batch with another one is refused. A record without a key passes."),
     ("confluent.value.schema.validation", "Whether each value has to name a schema of the subject `TOPIC-value`; a batch with another one is refused. A record without a value passes."),
     ("connection.failed.authentication.delay.ms", "How long in ms a connection stays open after its authentication failed."),

@@ -25,7 +25,7 @@ pub const ROWS: &[Row] = &[
     Row { name: "compression.lz4.level", kind: Kind::Int, default: Some("9"), valid: "[1,...,17]", update: Update::ClusterWide, honoured: Honoured::Yes },
     Row { name: "compression.type", kind: Kind::String, default: Some("producer"), valid: "[uncompressed, zstd, lz4, snappy, gzip, producer]", update: Update::ClusterWide, honoured: Honoured::Yes },
     Row { name: "compression.zstd.level", kind: Kind::Int, default: Some("3"), valid: "[-131072,...,22]", update: Update::ClusterWide, honoured: Honoured::Yes },
-    Row { name: "config.providers", kind: Kind::List, default: Some(""), valid: "", update: Update::ClusterWide, honoured: Honoured::NotYet },
+    Row { name: "config.providers", kind: Kind::List, default: Some(""), valid: "", update: Update::ClusterWide, honoured: Honoured::Yes },
     Row { name: "connection.failed.authentication.delay.ms", kind: Kind::Int, default: Some("100"), valid: "[0,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "connections.max.idle.ms", kind: Kind::Long, default: Some("600000"), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "connections.max.reauth.ms", kind: Kind::Long, default: Some("0"), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },

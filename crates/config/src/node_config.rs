@@ -4,6 +4,7 @@ use crate::list::{has_gap, words};
 use crate::listener_configs::{self, ListenerConfigs, lookup_key};
 use crate::listeners::{Endpoint, Listener, SecurityProtocol, listeners, protocol_of};
 use crate::properties::Properties;
+use crate::providers;
 use crate::row::{Honoured, Kind, Row};
 use crate::tiering::{self, Tiering};
 use crate::values::{Roles, Values};
@@ -103,7 +104,9 @@ impl NodeConfig {
             warnings.push(Warning(format!("{key} is given more than once: the last value counts")));
         }
         for (key, value) in properties.iter() {
-            if !plug_ins.iter().any(|prefix| key.starts_with(prefix)) {
+            if let Err(error) = providers::check_resolved(key, value) {
+                errors.push(error.to_string());
+            } else if !plug_ins.iter().any(|prefix| key.starts_with(prefix)) && !providers::is_provider_config(key) {
                 check_one(key, value, &mut errors, &mut warnings);
             }
             if node_row(key).is_some() {
@@ -171,6 +174,7 @@ impl NodeConfig {
     ) -> Result<NodeConfig, Vec<String>> {
         let (mut config, mut own) = (self.clone(), Properties::default());
         for (name, value) in dynamic {
+            providers::check_resolved(name, value).map_err(|error| vec![error.to_string()])?;
             if listener_configs::has_prefix(name) {
                 own.set(name, value);
             } else if name.starts_with("ssl.") || name.starts_with("sasl.") {

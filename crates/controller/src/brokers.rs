@@ -3,7 +3,7 @@
 use crate::partition_change::Wish;
 use crate::{Controller, Decision, VersionedRecord};
 use base::{BrokerEpoch, ErrorCode, Monotonic, NodeId, Offset, Refusal, Uuid};
-use metadata::{BrokerRegistration, PartitionRegistration, TopicImage, is_online_dir};
+use metadata::{BrokerRegistration, MetadataImage, MetadataVersion, PartitionRegistration, TopicImage, is_online_dir};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::messages::broker_registration_change_record::BrokerRegistrationChangeRecord;
@@ -15,12 +15,28 @@ use protocol::messages::unregister_broker_record::UnregisterBrokerRecord;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 /// A broker may miss so many heartbeats, however seldom it sends them: those of Apache Kafka do so every 2 s, and our
 /// sessions are shorter than theirs.
 const HEARTBEATS_MISSED_MAX: i64 = 4;
 /// The default of Kafka's brokers. A longer pause is no rhythm.
 const HEARTBEAT_INTERVAL_MAX_MS: i64 = 2_000;
+
+/// Returns the response to a heartbeat that changes no metadata: that of an unfenced broker that has nothing to report.
+/// Returns `None` if [`Controller::heartbeat`] has to decide.
+#[must_use]
+pub fn routine_heartbeat(image: &MetadataImage, request: &BrokerHeartbeatRequest) -> Option<BrokerHeartbeatResponse> {
+    let broker = image.broker(NodeId(request.broker_id))?;
+    let cordoned = broker.record.cordoned_log_dirs.as_deref().unwrap_or_default();
+    let has_cordons = image.metadata_version().is_some_and(MetadataVersion::has_cordons);
+    let is_routine = broker.epoch().0 == request.broker_epoch
+        && request.current_metadata_offset >= request.broker_epoch
+        && !(broker.is_fenced() || request.want_fence || request.want_shut_down)
+        && request.offline_log_dirs.is_empty()
+        && (!has_cordons || request.cordoned_log_dirs.as_deref().is_none_or(|dirs| dirs == cordoned));
+    is_routine.then(|| BrokerHeartbeatResponse { is_caught_up: true, is_fenced: false, ..Default::default() })
+}
 
 impl Controller {
     /// Registers a broker. Its epoch is the offset that the registration record gets, so the shell gives the log's end.
@@ -192,6 +208,18 @@ impl Controller {
         Ok(Decision { records, reply })
     }
 
+    /// Extends a broker's session by a heartbeat that arrived at `received`. Changes no metadata.
+    pub fn extend_session(&mut self, received: Monotonic, request: &BrokerHeartbeatRequest) {
+        let node = NodeId(request.broker_id);
+        if self.check_broker(node, BrokerEpoch(request.broker_epoch)).is_ok() {
+            let before = self.sessions.get(&node).copied().unwrap_or(received);
+            self.renew_session(node, received);
+            // A heartbeat that arrived before this controller took over must not shorten the session.
+            self.sessions.entry(node).and_modify(|until| *until = before.max(*until));
+            self.read_up_to.insert(node, request.current_metadata_offset);
+        }
+    }
+
     /// A broker's interval is the shorter of its last two pauses: a single late heartbeat does not lengthen a session.
     fn renew_session(&mut self, node: NodeId, now: Monotonic) {
         let [earlier, last] = self.heard.get(&node).copied().unwrap_or([now; 2]);
@@ -305,12 +333,19 @@ impl Controller {
         self.leaving.clear();
     }
 
-    /// Fences brokers whose session has ended. `own` is the broker beside this controller, which needs none: they live
-    /// and die together.
+    /// Returns the records that fence the brokers whose session has expired, and those that have `exited` in the given
+    /// epoch. `own` is the broker in this controller's process, which needs no session.
     #[must_use]
-    pub fn tick(&self, now: Monotonic, own: NodeId) -> Vec<VersionedRecord> {
-        let ended = self.sessions.iter().filter(|(node, until)| **until <= now && **node != own);
-        let serving = ended.filter_map(|(node, _)| self.image.broker(*node)).filter(|broker| !broker.is_fenced());
+    pub fn fence_expired(
+        &self,
+        now: Monotonic,
+        own: NodeId,
+        exited: &BTreeMap<NodeId, BrokerEpoch>,
+    ) -> Vec<VersionedRecord> {
+        let is_expired = |node| node != own && self.sessions.get(&node).is_some_and(|until| *until <= now);
+        let serving = self.image.brokers().filter(|broker| {
+            !broker.is_fenced() && (is_expired(broker.node()) || exited.get(&broker.node()) == Some(&broker.epoch()))
+        });
         let gone: Vec<&BrokerRegistration> = serving.collect();
         if gone.is_empty() {
             return Vec::new();

@@ -1,5 +1,7 @@
 //! Changing configs of topics, brokers and groups (KIP-339).
 
+use crate::dead_letters::{self, DeadLetterAuthor};
+use crate::internal_topics::InternalTopic;
 use crate::{Controller, Decision, VersionedRecord};
 use base::{ErrorCode, NodeId, Refusal};
 use config::{
@@ -35,14 +37,16 @@ type Values = BTreeMap<String, String>;
 const MIN_ISR: &str = "min.insync.replicas";
 
 /// Configs that Kafka changes on a running broker, and only a restart changes here: to take one would be to promise it.
-const AT_START: [&str; 3] = ["listeners", "listener.security.protocol.map", "principal.builder.class"];
+const AT_START: [&str; 4] =
+    ["config.providers", "listeners", "listener.security.protocol.map", "principal.builder.class"];
 
 impl Controller {
-    /// IncrementalAlterConfigs.
+    /// IncrementalAlterConfigs. `author` is the client that sent the request.
     #[must_use]
     pub fn incremental_alter_configs(
         &self,
         request: &IncrementalAlterConfigsRequest<'_>,
+        author: Option<&DeadLetterAuthor>,
     ) -> Decision<IncrementalAlterConfigsResponse<'static>> {
         let mut records = Vec::new();
         let once = named_once(request.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
@@ -50,7 +54,7 @@ impl Controller {
             let (kind, name) = (resource.resource_type, &*resource.resource_name);
             let changed = if once.contains(&(kind, name)) {
                 let changes = resource.configs.iter().map(|c| (&*c.name, c.config_operation, c.value.as_deref()));
-                self.changed_incrementally(kind, name, changes)
+                self.changed_incrementally(kind, name, changes, author)
             } else {
                 Err(twice())
             };
@@ -70,14 +74,22 @@ impl Controller {
 
     /// AlterConfigs, which replaces all configs of a resource.
     #[must_use]
-    pub fn alter_configs(&self, request: &AlterConfigsRequest<'_>) -> Decision<AlterConfigsResponse<'static>> {
+    pub fn alter_configs(
+        &self,
+        request: &AlterConfigsRequest<'_>,
+        author: Option<&DeadLetterAuthor>,
+    ) -> Decision<AlterConfigsResponse<'static>> {
         let mut records = Vec::new();
         let once = named_once(request.resources.iter().map(|r| (r.resource_type, &*r.resource_name)));
         let responses = request.resources.iter().map(|resource| {
             let (kind, name) = (resource.resource_type, &*resource.resource_name);
             let given = resource.configs.iter().map(|c| (&*c.name, c.value.as_deref()));
             let changed = if once.contains(&(kind, name)) { replaced(given) } else { Err(twice()) };
-            let changed = changed.and_then(|values| self.check_values(kind, name, &values).map(|()| values));
+            let changed = changed.and_then(|mut values| {
+                self.check_values(kind, name, &values)?;
+                self.set_author(&mut values, author);
+                Ok(values)
+            });
             let refusal = self.keep(kind, name, changed, request.validate_only, &mut records);
             alter_configs_response::AlterConfigsResourceResponse {
                 error_code: refusal.as_ref().map_or(0, |refusal| refusal.code.code()),
@@ -100,8 +112,10 @@ impl Controller {
         kind: i8,
         name: &str,
         changes: impl Iterator<Item = (&'a str, i8, Option<&'a str>)>,
+        author: Option<&DeadLetterAuthor>,
     ) -> Result<Values, Refusal> {
         let mut values = self.current(kind, name);
+        let last_author = values.remove_entry(dead_letters::AUTHOR);
         let mut seen = BTreeSet::new();
         for (key, operation, value) in changes {
             if !seen.insert(key) {
@@ -111,6 +125,10 @@ impl Controller {
             self.change(kind, &mut values, key, operation, value)?;
         }
         self.check_values(kind, name, &values)?;
+        values.extend(last_author);
+        if seen.iter().any(|key| key.starts_with(dead_letters::PREFIX)) {
+            self.set_author(&mut values, author);
+        }
         Ok(values)
     }
 
@@ -168,6 +186,7 @@ impl Controller {
                 if origin.is_some() && origin != before.get(Origin::CONFIG) {
                     return Err(invalid(format!("{} can only be given to a topic that is being made", Origin::CONFIG)));
                 }
+                InternalTopic::named(name).map_or(Ok(()), |internal| internal.check_configs(&before, values))?;
                 validate_topic(values).and_then(|()| self.check_tiering(&before, values)).map_err(invalid)
             }
             kind::BROKER => self.check_broker_values(name, values),
@@ -274,6 +293,10 @@ impl Controller {
             }
         }
         check_update_modes(name, values)?;
+        let before = self.current(kind::BROKER, name);
+        let mut changed = values.iter().filter(|(key, value)| before.get(*key) != Some(value));
+        let resolved = changed.try_for_each(|(key, value)| config::check_resolved(key, value));
+        resolved.map_err(|error| Refusal::new(ErrorCode::InvalidConfig, error.to_string()))?;
         if self.image.feature(ELIGIBLE_REPLICAS) > 0 {
             let is_known = self.image.configs(kind::BROKER, "").any(|(key, _)| key == MIN_ISR);
             let is_set = values.contains_key(MIN_ISR);

@@ -1,7 +1,7 @@
 //! The requests that the controller decides: those of Kafka's own protocol, from a node's broker, from clients and from
 //! other nodes alike.
 
-use crate::{Controller, Decision};
+use crate::{Controller, DeadLetterAuthor, Decision};
 use base::{Monotonic, Offset, Refusal, Timestamp};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
@@ -28,6 +28,7 @@ use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use protocol::messages::update_features_request::UpdateFeaturesRequest;
 use protocol::wire::Request;
+use std::net::IpAddr;
 
 /// Pays for so many partitions that are made or deleted, or says why the asker may not have them now (KIP-599).
 pub type Spend<'a> = &'a dyn Fn(usize) -> Result<(), Refusal>;
@@ -50,6 +51,8 @@ pub struct Asked<'a> {
     pub kraft_version: i16,
     /// The principal that asks, such as `User:alice`; empty when a node does.
     pub by: &'a str,
+    /// The address of the client that asks; `None` when a node does.
+    pub host: Option<IpAddr>,
     /// For changes that have a quota.
     pub spend: Spend<'a>,
 }
@@ -89,8 +92,12 @@ decided! {
     DeleteTopicsRequest<'_>: |request, controller, asked| {
         Ok(controller.delete_topics(request, asked.version, asked.spend))
     };
-    AlterConfigsRequest<'_>: |request, controller, _asked| Ok(controller.alter_configs(request));
-    IncrementalAlterConfigsRequest<'_>: |request, controller, _asked| Ok(controller.incremental_alter_configs(request));
+    AlterConfigsRequest<'_>: |request, controller, asked| {
+        Ok(controller.alter_configs(request, DeadLetterAuthor::of_request(asked).as_ref()))
+    };
+    IncrementalAlterConfigsRequest<'_>: |request, controller, asked| {
+        Ok(controller.incremental_alter_configs(request, DeadLetterAuthor::of_request(asked).as_ref()))
+    };
     CreateAclsRequest<'_>: |request, controller, _asked| Ok(controller.create_acls(request));
     DeleteAclsRequest<'_>: |request, controller, _asked| Ok(controller.delete_acls(request));
     AlterClientQuotasRequest<'_>: |request, controller, _asked| Ok(controller.alter_client_quotas(request));

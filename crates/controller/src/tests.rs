@@ -22,6 +22,7 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::register_controller_record::RegisterControllerRecord;
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use std::borrow::Cow;
+use std::collections::BTreeMap;
 
 /// A controller whose decisions are applied as soon as they are made.
 struct Rig {
@@ -278,7 +279,7 @@ fn configs_change_one_by_one() {
         };
         let request =
             IncrementalAlterConfigsRequest { resources: vec![resource], ..IncrementalAlterConfigsRequest::default() };
-        let decision = rig.controller.incremental_alter_configs(&request);
+        let decision = rig.controller.incremental_alter_configs(&request, None);
         let code = rig.commit(decision).responses[0].error_code;
         let value = rig.controller.image().configs(kind, name).find(|(k, _)| *k == key).map(|(_, v)| v.to_owned());
         (ErrorCode::from_code(code).unwrap(), value)
@@ -300,8 +301,8 @@ fn a_fenced_broker_loses_leadership_and_gets_it_back() {
     let mut rig = Rig::new(1);
     rig.create(topic("t", 1, 1));
     let leader = |rig: &Rig| rig.controller.image().topics().by_name("t").unwrap().partition(0).unwrap().clone();
-    assert!(rig.controller.tick(Monotonic(0).plus_millis(8_999), NodeId::NONE).is_empty());
-    let records = rig.controller.tick(Monotonic(0).plus_millis(9_000), NodeId::NONE);
+    assert!(rig.controller.fence_expired(Monotonic(0).plus_millis(8_999), NodeId::NONE, &BTreeMap::new()).is_empty());
+    let records = rig.controller.fence_expired(Monotonic(0).plus_millis(9_000), NodeId::NONE, &BTreeMap::new());
     rig.commit(Decision { records, reply: () });
     assert_eq!(
         (leader(&rig).leader, leader(&rig).leader_epoch, leader(&rig).isr.clone()),
@@ -441,7 +442,7 @@ fn replaying_the_log_gives_the_same_state() {
     let mut rig = Rig::new(2);
     rig.create(topic("a", 4, 2));
     rig.create(topic("b", 1, 1));
-    let records = rig.controller.tick(Monotonic(u64::MAX), NodeId::NONE);
+    let records = rig.controller.fence_expired(Monotonic(u64::MAX), NodeId::NONE, &BTreeMap::new());
     rig.commit(Decision { records, reply: () });
     let settings = rig.controller.settings.clone();
     let mut fresh = Controller::new(settings, SeededRng::new(9));

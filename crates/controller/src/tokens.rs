@@ -17,6 +17,8 @@ use std::borrow::Cow;
 
 /// Tokens that one user may have made: they are in every node's memory, and any user may make some (S47).
 const TOKENS_MAX: usize = 10_000;
+/// The limit on the bytes of the owner's and renewers' names in one token.
+const PRINCIPAL_BYTES_MAX: usize = 2_048;
 
 /// The only kind of principal that logs in.
 const USER: &str = "User";
@@ -86,7 +88,10 @@ impl Controller {
             return Err(ErrorCode::InvalidPrincipalType);
         }
         let requester = requester.to_string();
-        if self.image.delegation_tokens().filter(|token| token.requester == requester).count() >= TOKENS_MAX {
+        let renewers = request.renewers.iter().map(|one| one.principal_type.len() + one.principal_name.len());
+        let is_too_large = owner.name.len() + renewers.sum::<usize>() > PRINCIPAL_BYTES_MAX;
+        let created = self.image.delegation_tokens().filter(|token| token.requester == requester);
+        if is_too_large || created.count() >= TOKENS_MAX {
             return Err(ErrorCode::PolicyViolation);
         }
         let now = asked.wall;

@@ -1,5 +1,6 @@
 //! Creating and deleting topics and partitions.
 
+use crate::internal_topics::InternalTopic;
 use crate::placement::{Usable, place};
 use crate::{Controller, Decision, Spend, VersionedRecord};
 use base::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Refusal, Uuid};
@@ -84,15 +85,24 @@ impl Controller {
             };
             configs.insert(config.name.to_string(), value.to_string());
         }
+        let internal = InternalTopic::named(&topic.name);
+        internal.map_or(Ok(()), |internal| internal.complete(&mut configs))?;
         let checked = validate_topic(&configs).and_then(|()| self.check_tiering(&BTreeMap::new(), &configs));
         checked.map_err(|why| Refusal::new(ErrorCode::InvalidConfig, why))?;
         let assignments =
             if topic.assignments.is_empty() { self.automatic(topic, budget)? } else { self.manual(topic, budget)? };
+        if let Some(internal) = internal
+            && internal.partition_count().is_some_and(|count| usize::try_from(count) != Ok(assignments.len()))
+        {
+            return Err(internal.partition_count_error());
+        }
         Ok(Plan { assignments, configs })
     }
 
     fn automatic(&mut self, topic: &CreatableTopic<'_>, budget: &mut usize) -> Result<Vec<Vec<NodeId>>, Refusal> {
-        let partitions = if topic.num_partitions == -1 { self.settings.num_partitions } else { topic.num_partitions };
+        let required = InternalTopic::named(&topic.name).and_then(InternalTopic::partition_count);
+        let default = required.unwrap_or(self.settings.num_partitions);
+        let partitions = if topic.num_partitions == -1 { default } else { topic.num_partitions };
         if partitions < 1 {
             let why = "Number of partitions was set to an invalid non-positive value.";
             return Err(Refusal::new(ErrorCode::InvalidPartitions, why));
@@ -319,7 +329,8 @@ impl Controller {
                 }
                 Ok((topic, topic_id)) => {
                     let partitions = self.image.topics().by_id(topic_id).map_or(0, TopicImage::partition_count);
-                    match spend(partitions) {
+                    let checked = InternalTopic::named(&topic).map_or(Ok(()), InternalTopic::check_deletion);
+                    match checked.and_then(|()| spend(partitions)) {
                         Ok(()) => {
                             records.push((RemoveTopicRecord { topic_id, ..RemoveTopicRecord::default() }.into(), 0));
                             let name = Some(Cow::Owned(topic));
@@ -409,6 +420,9 @@ impl Controller {
                 "The topic {} currently has {now} partition(s); {} would not be an increase.",
                 asked.name, asked.count
             ));
+        }
+        if let Some(internal) = InternalTopic::named(&asked.name) {
+            return Err(internal.partition_count_error());
         }
         let factor = topic.partition(0).map_or(1, |first| first.replicas.len());
         let more = asked.count - now;

@@ -13,6 +13,8 @@ pub struct Wanted {
     pub checkpoint: bool,
     /// Log starts are to be written, for those who wait for it.
     pub log_starts: bool,
+    /// Flush the logs whose closed segments must be on disk before they can be compacted or uploaded.
+    pub closed_segments: bool,
     closing: bool,
 }
 
@@ -35,6 +37,12 @@ impl Flusher {
     /// Asks for new recovery points.
     pub fn want_checkpoint(&self) {
         self.wanted.lock().checkpoint = true;
+        self.woken.notify_one();
+    }
+
+    /// Requests [`Wanted::closed_segments`].
+    pub fn want_closed_segments(&self) {
+        self.wanted.lock().closed_segments = true;
         self.woken.notify_one();
     }
 

@@ -23,7 +23,7 @@ pub struct LogDirHandle {
     /// Where small appends become durable before their segments are synced.
     pub write_ahead: Arc<WriteAhead>,
     /// Syncs segments later.
-    pub flusher: Flusher,
+    pub flusher: Arc<Flusher>,
     /// Deleted segments and topics that are to be removed.
     pub deletions: Deletions,
     /// How full its disk is.
@@ -52,7 +52,7 @@ impl LogDirHandle {
         Self {
             room: Arc::new(Room::new(reserve_bytes)),
             write_ahead: Arc::new(write_ahead),
-            flusher: Flusher::default(),
+            flusher: Arc::default(),
             deletions: Deletions::new(Arc::clone(&clock)),
             dir,
             committer: Arc::new(Committer::new(clock)),

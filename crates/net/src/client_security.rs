@@ -8,6 +8,7 @@ use arc_swap::ArcSwap;
 use base::ErrorCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use ring::rand::{SecureRandom, SystemRandom};
@@ -17,10 +18,12 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::net::TcpStream;
-use tokio::time::Duration;
+use tokio::time::{Duration, Instant};
 
 /// A connection is given up when this share of its session is over, so that no request meets its end.
 const SESSION_SHARE: f64 = 0.85;
+/// How long a login waits for a new token while the last one is still valid. Well below a broker's session.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// The protection of a client's connections.
 #[derive(Debug)]
@@ -46,7 +49,38 @@ enum Source {
     /// A file with a token, which somebody else renews.
     TokenFile(PathBuf),
     /// The token endpoint of an identity provider, which gives a token for a client's id and secret (RFC 6749, 4.4).
-    Endpoint { url: String, tls: Box<TlsClient>, authorization: Secret, body: String },
+    Endpoint(Box<TokenEndpoint>),
+}
+
+#[derive(Debug)]
+struct TokenEndpoint {
+    url: String,
+    tls: TlsClient,
+    authorization: Secret,
+    body: String,
+    /// The last token and when it expires.
+    last: Mutex<Option<(Secret, Instant)>>,
+}
+
+impl TokenEndpoint {
+    /// Returns a new token, or the last one if it is still valid and the provider is slow or fails. Nodes then keep
+    /// their connections to each other during an outage of the provider.
+    async fn token(&self) -> Result<Secret, String> {
+        let last = self.last.lock().clone().filter(|(_, expires)| Instant::now() + REFRESH_TIMEOUT < *expires);
+        let Some((last, _)) = last else { return self.fetch().await };
+        let fetched = tokio::time::timeout(REFRESH_TIMEOUT, self.fetch()).await;
+        Ok(fetched.ok().and_then(Result::ok).unwrap_or(last))
+    }
+
+    async fn fetch(&self) -> Result<Secret, String> {
+        let (form, requested) = (Form { authorization: self.authorization.reveal(), body: &self.body }, Instant::now());
+        let response = ask_over_https(&self.tls, &self.url, Some(form)).await?;
+        let response: serde_json::Value = serde_json::from_slice(&response).unwrap_or_default();
+        let token = response["access_token"].as_str().ok_or_else(|| format!("{} gave no access_token", self.url))?;
+        let expires = response["expires_in"].as_u64().and_then(|secs| requested.checked_add(Duration::from_secs(secs)));
+        *self.last.lock() = expires.map(|expires| (Secret::new(token), expires));
+        Ok(Secret::new(token))
+    }
 }
 
 impl ClientSecurity {
@@ -177,13 +211,8 @@ impl Login {
                 read = Credentials::Bearer(Secret::new(token.trim()));
                 &read
             }
-            Source::Endpoint { url, tls, authorization, body } => {
-                let form = Form { authorization: authorization.reveal(), body };
-                let answer = ask_over_https(tls, url, Some(form)).await.map_err(refused)?;
-                let answer: Option<serde_json::Value> = serde_json::from_slice(&answer).ok();
-                let token = answer.as_ref().and_then(|answer| answer.get("access_token")?.as_str());
-                let token = token.ok_or_else(|| refused(format!("{url} gave no access_token")))?;
-                read = Credentials::Bearer(Secret::new(token));
+            Source::Endpoint(endpoint) => {
+                read = Credentials::Bearer(endpoint.token().await.map_err(refused)?);
                 &read
             }
         };
@@ -250,9 +279,10 @@ fn token_source(value: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> R
     };
     let scope = either("sasl.oauthbearer.scope", "scope");
     let scope = scope.map(|scope| format!("&scope={}", encoded(&scope))).unwrap_or_default();
-    let tls = Box::new(TlsClient::new(TlsSettings::read(&option)?)?);
+    let tls = TlsClient::new(TlsSettings::read(&option)?)?;
     let authorization = Secret::new(format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))));
-    Ok(Source::Endpoint { url, tls, authorization, body: format!("grant_type=client_credentials{scope}") })
+    let body = format!("grant_type=client_credentials{scope}");
+    Ok(Source::Endpoint(Box::new(TokenEndpoint { url, tls, authorization, body, last: Mutex::default() })))
 }
 
 /// Text as a value of a form.

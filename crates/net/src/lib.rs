@@ -9,6 +9,7 @@
 
 mod channel;
 mod client_security;
+mod config_providers;
 mod connection;
 mod https;
 mod listener;
@@ -28,8 +29,9 @@ pub use channel::{
     Channel, ChannelError, ChannelOptions, Exchange, InFlight, ResponseBody, ResponseFrame, VersionRange,
 };
 pub use client_security::{ClientSecurity, ConfigValues, UserLogin, random_text};
+pub use config_providers::resolve_placeholders;
 pub use https::{Form, ask_over_https};
-pub use listener::{Acceptor, ConnectionLoop, Listener};
+pub use listener::{Acceptor, ConnectionLoop, Listener, Opener};
 pub use options::ListenerOptions;
 pub use peers::{Address, Answered, Asked, Gone, Outbound, PeerError, Peers, SocketPeers, Watch};
 pub use quotas::{ConnectionQuotas, QuotaLimits};

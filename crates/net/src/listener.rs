@@ -32,7 +32,7 @@ const PACING: &[u8] = b"bbr";
 /// One that does not, and that every Linux has.
 const UNPACED: &[u8] = b"reno";
 
-/// A bound, listening socket.
+/// A bound socket.
 pub struct Listener {
     socket: std::net::TcpListener,
     options: Arc<ListenerOptions>,
@@ -46,6 +46,16 @@ impl Listener {
     /// # Errors
     /// Those of bind(2) and listen(2).
     pub fn bind(address: SocketAddr, options: ListenerOptions) -> io::Result<Listener> {
+        let listener = Listener::reserve(address, options)?;
+        listener.opener()?.listen()?;
+        Ok(listener)
+    }
+
+    /// Binds without listening. Connections are refused until [`Opener::listen`].
+    ///
+    /// # Errors
+    /// Those of bind(2).
+    pub fn reserve(address: SocketAddr, options: ListenerOptions) -> io::Result<Listener> {
         let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
         if address.is_ipv6() && address.ip().is_unspecified() {
             // As Java's sockets: all addresses of both kinds, whatever the system's default is.
@@ -58,21 +68,27 @@ impl Listener {
         }
         socket.bind(&address.into())?;
         let congestion_control = without_pacing(&socket);
-        socket.listen(options.backlog.max(1))?;
         Ok(Listener { socket: socket.into(), options: Arc::new(options), congestion_control })
     }
 
-    /// As [`Listener::bind`] on all addresses of the machine: those of IPv6 and IPv4, or of IPv4 alone where there is
-    /// no IPv6.
+    /// As [`Listener::reserve`] on all addresses of the machine: IPv6 and IPv4, or only IPv4 where there is no IPv6.
     ///
     /// # Errors
-    /// Those of bind(2) and listen(2).
-    pub fn bind_all(port: u16, options: ListenerOptions) -> io::Result<Listener> {
+    /// Those of bind(2).
+    pub fn reserve_all(port: u16, options: ListenerOptions) -> io::Result<Listener> {
         let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
-        match Listener::bind(both, options.clone()) {
-            Err(error) if lacks_ipv6(&error) => Listener::bind((Ipv4Addr::UNSPECIFIED, port).into(), options),
+        match Listener::reserve(both, options.clone()) {
+            Err(error) if lacks_ipv6(&error) => Listener::reserve((Ipv4Addr::UNSPECIFIED, port).into(), options),
             bound => bound,
         }
+    }
+
+    /// Returns a handle with which any thread can start listening.
+    ///
+    /// # Errors
+    /// Those of dup(2).
+    pub fn opener(&self) -> io::Result<Opener> {
+        Ok(Opener { socket: self.socket.try_clone()?.into(), backlog: self.options.backlog.max(1) })
     }
 
     /// The address with its real port.
@@ -97,6 +113,22 @@ impl Listener {
         let loops = receivers.into_iter().map(connection_loop).collect();
         let Self { socket, options, congestion_control } = self;
         (Acceptor { socket, options, loops: senders, log, congestion_control }, loops)
+    }
+}
+
+/// Starts listening on a reserved socket.
+pub struct Opener {
+    socket: socket2::Socket,
+    backlog: i32,
+}
+
+impl Opener {
+    /// Starts listening. Connections wait in the backlog until [`Acceptor::run`], which must not be called earlier.
+    ///
+    /// # Errors
+    /// Those of listen(2): another process may have started to listen on the port since it was reserved.
+    pub fn listen(self) -> io::Result<()> {
+        self.socket.listen(self.backlog)
     }
 }
 

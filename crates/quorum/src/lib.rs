@@ -5,6 +5,8 @@
 //! and releases the reply. Nothing that grows with a change happens under the lock but its append. A disk error here
 //! ends the node: without its metadata log a controller may not go on.
 //!
+//! Deciding does no disk I/O. The quorum's thread or the committer writes the records, whichever comes first.
+//!
 //! Every node has the log, and only the active controller's node lets its controller decide. The others apply what is
 //! committed; the one that takes over begins with that and with what its log has beyond.
 
@@ -15,7 +17,9 @@ mod load;
 mod nodes;
 mod publisher;
 mod serve;
+mod sessions;
 mod snapshot;
+mod state_lock;
 mod status;
 mod turns;
 mod unanswered;
@@ -23,6 +27,8 @@ mod voters;
 mod wire;
 
 use crate::publisher::{Committed, Entry, Publisher};
+use crate::sessions::SessionEvents;
+use crate::state_lock::{StateGuard, StateLock};
 use crate::turns::{Inbox, Respond};
 use crate::unanswered::Unanswered;
 use arc_swap::ArcSwap;
@@ -31,8 +37,8 @@ use controller::{Controller, Decision, VersionedRecord};
 use disks::{Commit, Committer};
 use metadata::{MetadataImage, Provenance};
 use net::Peers;
-use parking_lot::Mutex;
-use raft::{Input, Quorum, RequestId};
+use protocol::metadata_record::MetadataRecord;
+use raft::{Input, Output, Quorum, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::path::PathBuf;
@@ -56,6 +62,11 @@ pub const METADATA_TOPIC: &str = "__cluster_metadata";
 pub const METADATA_DIR: &str = "__cluster_metadata-0";
 /// An empty file there: this disk has been a voter's, so `controller.quorum.auto.join.enable` does not add it again.
 const JOINED: &str = "auto-joined";
+/// The limit on one metadata record that a request causes, in bytes.
+const RECORD_BYTES_MAX: usize = 1 << 20;
+/// The limit on all metadata records of one request, in bytes: the largest batch that Kafka's controller writes.
+/// Partition changes do not count, because the size of the cluster bounds them and not the request.
+const REQUEST_BYTES_MAX: usize = 8 << 20;
 
 struct Inner {
     quorum: Quorum,
@@ -64,6 +75,8 @@ struct Inner {
     controller: Controller,
     /// Appended and not committed.
     pending: VecDeque<Entry>,
+    /// Outputs of the Raft core from [`MetadataQuorum::append`] that are not carried out yet.
+    deferred: Vec<Output>,
     /// In the committer's queue.
     queued: bool,
     /// Something was appended since the last ticket.
@@ -101,7 +114,8 @@ pub struct Surroundings {
 pub struct MetadataQuorum {
     /// For the committer and for those who answer later.
     me: Weak<MetadataQuorum>,
-    inner: Mutex<Inner>,
+    inner: StateLock<Inner>,
+    sessions: SessionEvents,
     inbox: Inbox,
     publisher: Publisher,
     /// The state of the raft core after its last step.
@@ -125,6 +139,29 @@ fn storage_refusal(error: &DiskError) -> Refusal {
     Refusal::new(ErrorCode::KafkaStorageError, format!("the metadata log is offline: {error}"))
 }
 
+/// Encodes the records of one decision.
+///
+/// # Errors
+/// Returns INVALID_REQUEST if a value does not fit its record, and POLICY_VIOLATION if the records are too large.
+fn encode(records: &[VersionedRecord]) -> Result<Vec<Vec<u8>>, Refusal> {
+    let (mut frames, mut total) = (Vec::with_capacity(records.len()), 0);
+    for (record, version) in records {
+        let frame = record.encode_frame(*version).map_err(|error| {
+            Refusal::new(ErrorCode::InvalidRequest, format!("the change cannot be stored in the metadata log: {error}"))
+        })?;
+        total += if matches!(record, MetadataRecord::PartitionChange(_)) { 0 } else { frame.len() };
+        if frame.len() > RECORD_BYTES_MAX || total > REQUEST_BYTES_MAX {
+            let why = format!(
+                "the change is too large for the metadata log (at most {RECORD_BYTES_MAX} bytes per record and \
+                 {REQUEST_BYTES_MAX} per request); split it into smaller requests"
+            );
+            return Err(Refusal::new(ErrorCode::PolicyViolation, why));
+        }
+        frames.push(frame);
+    }
+    Ok(frames)
+}
+
 impl MetadataQuorum {
     /// Takes over what was loaded. The node is told of changes through `subscriber`.
     pub fn new(loaded: Loaded, around: Surroundings, subscriber: Subscriber) -> Arc<Self> {
@@ -137,6 +174,7 @@ impl MetadataQuorum {
             log: loaded.log,
             controller: loaded.controller,
             pending: entries.collect(),
+            deferred: Vec::new(),
             queued: false,
             unsynced: false,
             unsnapshotted_bytes: loaded.unsnapshotted_bytes,
@@ -149,7 +187,8 @@ impl MetadataQuorum {
         };
         Arc::new_cyclic(|me| Self {
             me: Weak::clone(me),
-            inner: Mutex::new(inner),
+            inner: StateLock::new(inner),
+            sessions: SessionEvents::default(),
             inbox: Inbox::default(),
             publisher: Publisher::new(loaded.image, subscriber),
             status: ArcSwap::from_pointee(status),
@@ -206,15 +245,25 @@ impl MetadataQuorum {
         self.inner.lock().quorum.is_alone()
     }
 
+    /// Returns whether another thread holds the quorum's state, for example during a slow disk call. While it does,
+    /// this node cannot learn of a new leader.
+    pub fn is_busy(&self) -> bool {
+        self.inner.is_locked()
+    }
+
+    /// Waits until the controller is free to decide.
+    async fn lock_to_decide(&self) -> Result<StateGuard<'_, Inner>, Refusal> {
+        self.check_decides(self.is_active())?;
+        Ok(self.inner.lock_async().await)
+    }
+
     /// Lets the controller decide and appends what it decided. Returns the reply, and what must be committed before the
     /// reply may be given.
     fn submit<R>(
         &self,
+        mut inner: StateGuard<'_, Inner>,
         decide: impl FnOnce(&mut Controller, Offset) -> Result<Decision<R>, Refusal>,
     ) -> Result<(R, Awaited), Refusal> {
-        // Event loops call this, and a voter holds the lock while it writes its vote.
-        self.check_decides(self.is_active())?;
-        let mut inner = self.inner.lock();
         let reply = self.decide(&mut inner, decide)?;
         // Also a reply without records may rest on records that are not committed yet.
         let awaited = Awaited { end: inner.quorum.log_end(), epoch: inner.quorum.epoch() };
@@ -222,89 +271,34 @@ impl MetadataQuorum {
         Ok((reply, awaited))
     }
 
-    /// Asks for a commit of what was appended.
-    fn enqueue(&self, mut inner: parking_lot::MutexGuard<'_, Inner>) {
+    /// Releases the lock, and requests the write and the commit of what was appended.
+    fn enqueue(&self, mut inner: StateGuard<'_, Inner>) {
         let enqueue = inner.unsynced && !std::mem::replace(&mut inner.queued, true);
+        let has_deferred = !inner.deferred.is_empty();
         drop(inner);
+        if has_deferred {
+            self.inbox.wake();
+        }
         if enqueue && let Some(me) = self.me.upgrade() {
             self.around.committer.enqueue(me as Arc<dyn Commit>);
         }
     }
 
-    /// Writes that the controller lives, so that readers of the log see it move. Does nothing where it is not active.
+    /// Appends the records that `decide` returns, if this node is the active controller. For periodic controller tasks.
+    ///
+    /// Never waits for the disk. Returns false if the quorum is busy, and the caller should try again.
     ///
     /// # Errors
-    /// When the metadata log has failed.
-    pub fn say_alive(&self) -> Result<(), Refusal> {
+    /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
+    pub fn try_append(&self, decide: impl FnOnce(&Controller) -> Vec<VersionedRecord>) -> Result<bool, Refusal> {
         if !self.is_active() {
-            return Ok(());
+            return Ok(true);
         }
-        let no_op = |controller: &mut Controller, _| Ok(Decision { records: vec![controller.no_op()], reply: () });
-        self.if_active(self.submit(no_op).map(drop))
-    }
-
-    /// The controller may have been deposed between a look and its decision.
-    fn if_active(&self, outcome: Result<(), Refusal>) -> Result<(), Refusal> {
-        outcome.or_else(|refusal| if refusal.code == ErrorCode::NotController { Ok(()) } else { Err(refusal) })
-    }
-
-    /// Fences the brokers that were not heard of for a whole session, and `gone`, whose process is known to have ended.
-    /// Does nothing where the controller is not active.
-    ///
-    /// # Errors
-    /// When the metadata log has failed.
-    pub fn fence_silent(&self, gone: Option<NodeId>) -> Result<(), Refusal> {
-        if !self.is_active() {
-            return Ok(());
+        let Some(inner) = self.inner.try_lock() else { return Ok(false) };
+        match self.submit(inner, |controller, _| Ok(Decision { records: decide(controller), reply: () })) {
+            Err(refusal) if refusal.code != ErrorCode::NotController => Err(refusal),
+            _ => Ok(true),
         }
-        let (now, own) = (self.around.clock.monotonic(), self.node);
-        let fence = |controller: &mut Controller, _| {
-            let records = match gone {
-                Some(node) => controller.fence(node),
-                None => controller.tick(now, own),
-            };
-            Ok(Decision { records, reply: () })
-        };
-        self.if_active(self.submit(fence).map(drop))
-    }
-
-    /// Removes delegation tokens whose time is over. Does nothing where the controller is not active.
-    ///
-    /// # Errors
-    /// When the metadata log has failed.
-    pub fn remove_old_tokens(&self) -> Result<(), Refusal> {
-        if !self.is_active() {
-            return Ok(());
-        }
-        let now = self.around.clock.wall();
-        let remove =
-            |controller: &mut Controller, _| Ok(Decision { records: controller.remove_old_tokens(now), reply: () });
-        self.if_active(self.submit(remove).map(drop))
-    }
-
-    /// Lets preferred leaders lead again. Does nothing where the controller is not active.
-    ///
-    /// # Errors
-    /// When the metadata log has failed.
-    pub fn balance_leaders(&self) -> Result<(), Refusal> {
-        self.hold_elections(Controller::balance)
-    }
-
-    /// Gives leaders to the partitions that have none and allow unclean elections. Does nothing where the controller is
-    /// not active.
-    ///
-    /// # Errors
-    /// When the metadata log has failed.
-    pub fn elect_unclean(&self) -> Result<(), Refusal> {
-        self.hold_elections(Controller::elect_unclean)
-    }
-
-    fn hold_elections(&self, elect: fn(&Controller) -> Vec<VersionedRecord>) -> Result<(), Refusal> {
-        if !self.is_active() {
-            return Ok(());
-        }
-        let decide = |controller: &mut Controller, _| Ok(Decision { records: elect(controller), reply: () });
-        self.if_active(self.submit(decide).map(drop))
     }
 
     /// Whether the controller of this node is the active one.
@@ -333,8 +327,9 @@ impl MetadataQuorum {
     ) -> Result<R, Refusal> {
         self.check_decides(inner.quorum.is_leader())?;
         let end = inner.quorum.log_end();
+        self.sessions.apply_heartbeats(&mut inner.controller);
         let decision = decide(&mut inner.controller, end)?;
-        self.append(inner, &decision.records).map_err(|error| self.fail(&error))?;
+        self.append(inner, &decision.records, &encode(&decision.records)?);
         Ok(decision.reply)
     }
 
@@ -398,31 +393,30 @@ impl MetadataQuorum {
         self.publisher.close();
     }
 
-    fn append(&self, inner: &mut Inner, records: &[VersionedRecord]) -> Result<(), DiskError> {
+    /// Applies `records` to the controller and adds their encoded `frames` to the Raft log. The write is deferred.
+    fn append(&self, inner: &mut Inner, records: &[VersionedRecord], frames: &[Vec<u8>]) {
         if records.is_empty() {
-            return Ok(());
+            return;
         }
-        let now = self.around.clock.wall();
-        let frames: Vec<Vec<u8>> = records
-            .iter()
-            .map(|(record, version)| {
-                record.encode_frame(*version).expect("the controller makes records that fit their version")
-            })
-            .collect();
-        let mut out = Vec::new();
-        let epoch = inner.quorum.epoch();
-        let last = inner.quorum.append(now, &frames, &mut out);
+        let (now, epoch) = (self.around.clock.wall(), inner.quorum.epoch());
+        let last = inner.quorum.append(now, frames, &mut inner.deferred);
+        inner.unsynced = true;
         let first = last.0 + 1 - records.len() as i64;
         for ((record, _), offset) in records.iter().zip(first..) {
             inner.controller.apply(record);
             let provenance = Provenance { offset: Offset(offset), epoch, timestamp: now };
             inner.pending.push_back(Entry { provenance, record: record.clone() });
         }
-        self.carry_out(inner, out)
+    }
+
+    /// Carries out the outputs that [`MetadataQuorum::append`] has deferred.
+    fn write_deferred(&self, inner: &mut Inner) -> Result<(), DiskError> {
+        if inner.deferred.is_empty() { Ok(()) } else { self.carry_out(inner, Vec::new()) }
     }
 
     /// Makes everything appended durable, here and now.
     fn sync(&self, inner: &mut Inner) -> Result<(), DiskError> {
+        self.write_deferred(inner)?;
         if let Some(ticket) = inner.log.ticket()? {
             let write_ahead = Some(self.around.write_ahead.as_ref());
             storage::commit(self.disk.as_ref(), &self.dir, write_ahead, std::slice::from_ref(&ticket))?;
@@ -503,6 +497,7 @@ impl MetadataQuorum {
 impl Commit for MetadataQuorum {
     fn ticket(&self, _: &Committer) -> Result<Option<SyncTicket>, DiskError> {
         let mut inner = self.inner.lock();
+        self.write_deferred(&mut inner)?;
         (inner.queued, inner.unsynced) = (false, false);
         inner.log.ticket()
     }

@@ -1,12 +1,16 @@
 //! How a node talks to its active controller: in Kafka's own messages, so that it makes no difference to a caller
 //! where the controller is.
 
-use crate::MetadataQuorum;
+use crate::state_lock::StateGuard;
+use crate::{Inner, MetadataQuorum};
 use base::{Awaited, Clock, ErrorCode, NodeId, Refusal};
 use controller::{Asked, ControllerRequest, Decision, FREE, Spend, VersionedRecord};
 use metadata::MetadataImage;
-use net::{Address, PeerError, Peers};
+use net::{Address, Outbound, PeerError, Peers};
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::wire::{Encode, Request};
+use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -23,12 +27,14 @@ pub trait Placement: Send + Sync {
 pub struct Asker<'a> {
     /// Its principal, such as `User:alice`; empty for a node.
     pub principal: &'a str,
+    /// The client's address; `None` for a node.
+    pub host: Option<IpAddr>,
     /// Pays for what has a quota.
     pub spend: Spend<'a>,
 }
 
 /// A node asks for itself.
-const NODE: Asker<'static> = Asker { principal: "", spend: FREE };
+const NODE: Asker<'static> = Asker { principal: "", host: None, spend: FREE };
 
 /// The outcome of a request.
 #[derive(Clone, Copy, Debug)]
@@ -43,7 +49,9 @@ pub struct Decided {
 /// may take long.
 #[derive(Clone, Debug)]
 pub struct Ways {
-    /// For the node's own requests, heartbeats among them.
+    /// For heartbeats, which must not wait for other requests.
+    pub heartbeats: Arc<dyn Peers>,
+    /// For the node's other requests.
     pub own: Arc<dyn Peers>,
     /// For those that clients have sent to this node.
     pub forwarded: Arc<dyn Peers>,
@@ -84,11 +92,57 @@ impl ControllerLink {
         R: ControllerRequest + Encode,
     {
         if self.is_here() {
-            let (reply, decided) = self.ask(version, request)?;
+            let (reply, decided) = self.ask(version, request).await?;
             self.committed(decided).await?;
             return Ok(reply);
         }
         self.send(&self.ways.own, version, request, timeout).await
+    }
+
+    /// Sends this broker's heartbeat to the active controller and returns the response.
+    ///
+    /// # Errors
+    /// As [`ControllerLink::ask_wherever`].
+    pub async fn heartbeat(
+        &self,
+        version: i16,
+        request: &BrokerHeartbeatRequest,
+        timeout: Duration,
+    ) -> Result<BrokerHeartbeatResponse, Refusal> {
+        if !self.is_here() {
+            return self.send(&self.ways.heartbeats, version, request, timeout).await;
+        }
+        match self.receive_heartbeat(request) {
+            Some(response) => Ok(response),
+            None => self.ask_wherever(version, request, timeout).await,
+        }
+    }
+
+    /// Sends this broker's heartbeat to every other voter and ignores the responses. Keeps the session alive while this
+    /// node is unsure which controller is active.
+    pub fn broadcast_heartbeat(&self, version: i16, request: &BrokerHeartbeatRequest, timeout: Duration) {
+        let outbound = Outbound::new(request, version, timeout).expect("a heartbeat fits its version");
+        let status = self.quorum.status.load();
+        let others = status.voters.iter().filter(|voter| voter.node != self.quorum.node);
+        for address in others.filter_map(|voter| voter.address.as_ref()) {
+            self.ways.heartbeats.ask(address, outbound.clone(), Box::new(|_| {}));
+        }
+    }
+
+    /// Records the arrival of a heartbeat, without waiting for the quorum's lock or for a commit.
+    ///
+    /// Returns the response if this node is the active controller and the heartbeat changes no metadata. Otherwise the
+    /// caller continues with [`ControllerLink::ask`].
+    #[must_use]
+    pub fn receive_heartbeat(&self, request: &BrokerHeartbeatRequest) -> Option<BrokerHeartbeatResponse> {
+        let image = self.quorum.committed_image();
+        image.broker(NodeId(request.broker_id)).filter(|broker| broker.epoch().0 == request.broker_epoch)?;
+        let response = controller::routine_heartbeat(&image, request).filter(|_| self.is_here());
+        // In the remaining case the controller is about to see the request itself.
+        if response.is_some() || !self.is_here() || self.quorum.is_busy() {
+            self.quorum.sessions.record_heartbeat(self.clock.monotonic(), request);
+        }
+        response
     }
 
     /// Sends a client's request to the active controller in another process.
@@ -152,12 +206,13 @@ impl ControllerLink {
     ///
     /// # Errors
     /// When the controller refuses the request as a whole, is not the active one, or the metadata log has failed.
-    pub fn ask<R: ControllerRequest>(
+    pub async fn ask<R: ControllerRequest>(
         &self,
         version: i16,
         request: &R,
     ) -> Result<(R::Response<'static>, Decided), Refusal> {
-        self.ask_and_see(NODE, version, request, |_, _| ())
+        let inner = self.quorum.lock_to_decide().await?;
+        self.submit(inner, NODE, version, request, |_, _| ())
     }
 
     /// As [`ControllerLink::ask`], for a client. `see` gets the records that are decided, and the metadata
@@ -165,15 +220,27 @@ impl ControllerLink {
     ///
     /// # Errors
     /// As [`ControllerLink::ask`].
-    pub fn ask_and_see<R: ControllerRequest>(
+    pub async fn ask_and_see<R: ControllerRequest>(
         &self,
         by: Asker<'_>,
         version: i16,
         request: &R,
         see: impl FnOnce(&MetadataImage, &[VersionedRecord]),
     ) -> Result<(R::Response<'static>, Decided), Refusal> {
+        let inner = self.quorum.lock_to_decide().await?;
+        self.submit(inner, by, version, request, see)
+    }
+
+    fn submit<R: ControllerRequest>(
+        &self,
+        inner: StateGuard<'_, Inner>,
+        by: Asker<'_>,
+        version: i16,
+        request: &R,
+        see: impl FnOnce(&MetadataImage, &[VersionedRecord]),
+    ) -> Result<(R::Response<'static>, Decided), Refusal> {
         let mut records = 0;
-        let (reply, awaited) = self.quorum.submit(|controller, log_end| {
+        let (reply, awaited) = self.quorum.submit(inner, |controller, log_end| {
             let mut decision = self.decide(controller, log_end, (version, by), request)?;
             self.placement.place(controller.image(), &mut decision.records);
             records = decision.records.len();
@@ -225,6 +292,7 @@ impl ControllerLink {
             log_end,
             kraft_version,
             by: by.principal,
+            host: by.host,
             spend: by.spend,
         };
         request.decide(controller, &asked)

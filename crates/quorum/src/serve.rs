@@ -273,8 +273,17 @@ impl MetadataQuorum {
         })
     }
 
-    /// FetchSnapshot: a part of a snapshot's file.
-    pub fn fetch_snapshot(&self, request: &FetchSnapshotRequest<'_>) -> FetchSnapshotResponse<'static> {
+    /// FetchSnapshot: returns a part of a snapshot's file, which the quorum's thread reads.
+    pub fn fetch_snapshot(&self, request: FetchSnapshotRequest<'static>) -> Later<FetchSnapshotResponse<'static>> {
+        let (respond, response) = oneshot::channel();
+        self.inbox.put(Event::Read(Box::new(move |quorum| drop(respond.send(quorum.read_snapshot(&request))))));
+        let error_code = ErrorCode::BrokerNotAvailable.code();
+        Box::pin(async move {
+            response.await.unwrap_or_else(|_| FetchSnapshotResponse { error_code, ..Default::default() })
+        })
+    }
+
+    fn read_snapshot(&self, request: &FetchSnapshotRequest<'_>) -> FetchSnapshotResponse<'static> {
         let refuse = |code: ErrorCode| FetchSnapshotResponse { error_code: code.code(), ..Default::default() };
         if !self.is_of_cluster(request.cluster_id.as_deref()) {
             return refuse(ErrorCode::InconsistentClusterId);

@@ -38,6 +38,8 @@ pub(crate) enum Event {
     Asked { from: NodeId, request: Request, respond: Respond },
     /// A part of a snapshot has come from the leader; `None` when it has not.
     Part { from: NodeId, snapshot: SnapshotId, part: Option<wire::Part> },
+    /// A disk read on behalf of an event loop.
+    Read(Box<dyn FnOnce(&MetadataQuorum) + Send>),
 }
 
 /// Events that wait for the quorum's thread.
@@ -50,6 +52,8 @@ pub(crate) struct Inbox {
 #[derive(Default)]
 struct State {
     events: VecDeque<Event>,
+    /// The controller has appended records that are not written yet.
+    has_deferred: bool,
     closing: bool,
 }
 
@@ -60,6 +64,12 @@ impl Inbox {
             state.events.push_back(event);
         }
         drop(state);
+        self.woken.notify_one();
+    }
+
+    /// Wakes the quorum's thread to write deferred records.
+    pub(crate) fn wake(&self) {
+        self.state.lock().has_deferred = true;
         self.woken.notify_one();
     }
 }
@@ -73,7 +83,7 @@ impl MetadataQuorum {
             if state.closing {
                 return;
             }
-            if state.events.is_empty() {
+            if !std::mem::take(&mut state.has_deferred) && state.events.is_empty() {
                 match next {
                     Some(next) => {
                         let left = next.since(self.around.clock.monotonic());
@@ -98,7 +108,8 @@ impl MetadataQuorum {
         if self.failed.get().is_some() {
             return None;
         }
-        let mut done = events.into_iter().try_for_each(|event| self.happen(&mut inner, event));
+        let written = self.write_deferred(&mut inner);
+        let mut done = written.and_then(|()| events.into_iter().try_for_each(|event| self.happen(&mut inner, event)));
         let now = self.around.clock.monotonic();
         if done.is_ok() && inner.quorum.next_deadline().is_some_and(|at| at <= now) {
             done = self.step(&mut inner, Input::Tick);
@@ -137,6 +148,10 @@ impl MetadataQuorum {
                 self.step(inner, Input::Asked { from, id, request })
             }
             Event::Part { from, snapshot, part } => self.load_part(inner, from, snapshot, part),
+            Event::Read(read) => {
+                read(self);
+                Ok(())
+            }
         }
     }
 
@@ -176,12 +191,14 @@ impl MetadataQuorum {
             tracing::info!(%epoch, "this node's controller is the active one now");
         }
         let records = inner.controller.activation(&inner.bootstrap);
-        self.append(inner, &records)
+        let frames = super::encode(&records).map_err(|why| self.unreadable(why))?;
+        self.append(inner, &records, &frames);
+        self.write_deferred(inner)
     }
 
     pub(crate) fn carry_out(&self, inner: &mut Inner, out: Vec<Output>) -> Result<(), DiskError> {
         inner.nodes.follow(inner.quorum.voter_history().latest());
-        let mut out = out.into_iter().peekable();
+        let mut out = std::mem::take(&mut inner.deferred).into_iter().chain(out).peekable();
         while let Some(output) = out.next() {
             match output {
                 // Nothing is done or told between the two. The only voter goes from candidate to leader like this.
@@ -248,7 +265,7 @@ impl MetadataQuorum {
 
     /// The whole batches from an offset on.
     fn read(&self, inner: &mut Inner, from: Offset) -> Result<Vec<u8>, DiskError> {
-        let end = inner.quorum.log_end();
+        let end = inner.quorum.log_end().min(inner.log.log_end());
         let slice = inner.log.read(from, end, FETCH_BYTES_MAX, true).map_err(|error| match error {
             storage::ReadError::Disk(error) => error,
             other => self.unreadable(other),

@@ -67,6 +67,12 @@ struct ListenerLogin {
     mechanisms: BTreeMap<Mechanism, Users>,
 }
 
+impl ListenerLogin {
+    fn provider(&self) -> Option<&Provider> {
+        self.mechanisms.get(&Mechanism::OauthBearer)?.provider.as_ref()
+    }
+}
+
 /// The part of the configuration about one mechanism.
 #[derive(Debug)]
 struct Users {
@@ -150,6 +156,12 @@ impl Authentication {
         for (own, new) in [(&self.to_brokers, &papers.to_brokers), (&self.to_controllers, &papers.to_controllers)] {
             own.as_ref().zip(new.as_ref()).iter().for_each(|(own, new)| own.become_like(new));
         }
+        let before = self.listeners.load();
+        for (name, login) in &papers.listeners {
+            if let Some((new, old)) = login.provider().zip(before.get(name).and_then(|old| old.provider())) {
+                new.inherit_keys(old);
+            }
+        }
         self.listeners.store(Arc::new(papers.listeners));
     }
 
@@ -158,12 +170,16 @@ impl Authentication {
         self.tls.get(listener).cloned()
     }
 
-    /// Looks whether files with keys and certificates were replaced.
+    /// Returns whether any connection uses TLS or SASL, so that there is something to [`Authentication::refresh`].
+    pub(crate) fn has_credentials(&self) -> bool {
+        let is_secured = |listener: &Listener| listener.protocol != SecurityProtocol::Plaintext;
+        self.config.listeners.iter().any(is_secured) || self.to_controllers.is_some()
+    }
+
+    /// Reloads keys and certificates that have changed. May block on a file or on an OAuth provider.
     pub(crate) fn refresh(&self) {
         self.tls.values().for_each(|tls| tls.refresh());
-        for listener in self.listeners.load().values() {
-            listener.mechanisms.values().filter_map(|users| users.provider.as_ref()).for_each(Provider::refresh);
-        }
+        self.listeners.load_full().values().filter_map(|listener| listener.provider()).for_each(Provider::refresh);
         self.to_brokers.iter().chain(&self.to_controllers).for_each(|security| security.refresh());
         let mut following = self.following.lock();
         if !following.is_done && !following.wanted.is_empty() {

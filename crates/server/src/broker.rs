@@ -259,12 +259,17 @@ impl Broker {
         }
         let now = self.clock.monotonic();
         let principal = caller.principal().to_string();
-        let by = Asker { principal: &principal, spend: &|partitions| self.throttle.spend(caller, now, partitions) };
+        let spend = |partitions| self.throttle.spend(caller, now, partitions);
+        let by = Asker { principal: &principal, host: Some(caller.address()), spend: &spend };
         let mut changed = Vec::new();
         let see = |before: &MetadataImage, records: &[_]| changed = changes::sentences(before, records);
-        let (reply, decided) = self.controller.ask_and_see(by, version, request, see)?;
+        let deadline = Instant::now() + timeout;
+        let decided = tokio::time::timeout_at(deadline, self.controller.ask_and_see(by, version, request, see)).await;
+        let busy =
+            |_| Refusal::new(ErrorCode::RequestTimedOut, "the controller is waiting for its disk; nothing was changed");
+        let (reply, decided) = decided.map_err(busy)??;
         changes::log(caller, &changed);
-        let committed = tokio::time::timeout(timeout, self.controller.committed(decided)).await;
+        let committed = tokio::time::timeout_at(deadline, self.controller.committed(decided)).await;
         if decided.records >= MANY_RECORDS {
             (self.release_memory)(true);
         }

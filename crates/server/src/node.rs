@@ -7,10 +7,13 @@ mod dirs;
 pub(crate) mod environment;
 mod errands;
 mod flush;
+mod heartbeat;
+mod interval;
 mod lifecycle;
 mod metrics_http;
 mod observation;
 mod on_demand;
+mod pending_listeners;
 pub(crate) mod priority;
 mod scrape;
 mod state;
@@ -175,7 +178,8 @@ impl Node {
         node.start_committers().map_err(StartError::Threads)?;
         node.start_publisher().map_err(StartError::Threads)?;
         node.start_cold_readers().map_err(StartError::Threads)?;
-        node.serve(sockets)?;
+        node.start_credential_refresh().map_err(StartError::Threads)?;
+        let listeners = node.serve(sockets)?;
         // Brokers may join the only voter, if there is a listener for them.
         if is_cluster || !node.broker.controllers.is_empty() {
             node.start_quorum(is_cluster)?;
@@ -183,7 +187,8 @@ impl Node {
         }
         node.prepare_chores();
         node.prepare_lag();
-        node.start_housekeeping(registration).map_err(StartError::Threads)?;
+        node.start_housekeeping().map_err(StartError::Threads)?;
+        node.start_heartbeat(registration, listeners).map_err(StartError::Threads)?;
         node.start_coordinators().map_err(StartError::Threads)?;
         node.start_tiers()?;
         // A start reads and opens much that is not kept.

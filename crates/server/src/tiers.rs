@@ -54,6 +54,8 @@ pub(crate) struct Tiers {
 #[derive(Default)]
 struct Known {
     logs: BTreeMap<Key, (Arc<Place>, RemoteLog)>,
+    /// The [`RemoteLog::deleted_end`] of each partition. It outlives the entry in `logs`.
+    deleted_ends: BTreeMap<Key, Offset>,
     /// The blueprints of topics, as the records have them.
     blueprints: BTreeMap<Key, Box<str>>,
     /// Partitions of the metadata that were read up to the end that they had.
@@ -116,7 +118,11 @@ impl Tiers {
         let key = (place.topic_id, place.partition);
         let (_, log) = known.logs.entry(key).or_insert_with(|| (Arc::new(place), RemoteLog::default()));
         log.apply(event);
-        if log.is_empty() {
+        let (is_empty, deleted_end) = (log.is_empty(), log.deleted_end());
+        if deleted_end > known.deleted_ends.get(&key).copied().unwrap_or_default() {
+            known.deleted_ends.insert(key, deleted_end);
+        }
+        if is_empty {
             known.logs.remove(&key);
             known.blueprints.remove(&key);
         }
@@ -135,7 +141,8 @@ impl Tiers {
         let known = self.known.lock();
         if partition.is_tiered() && known.is_complete(key) {
             let none = RemoteLog::default();
-            partition.on_tiers(known.logs.get(&key).map_or(&none, |(_, log)| log));
+            let deleted_end = known.deleted_ends.get(&key).copied().unwrap_or_default();
+            partition.on_tiers(known.logs.get(&key).map_or(&none, |(_, log)| log), deleted_end);
         }
     }
 

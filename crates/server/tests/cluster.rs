@@ -3,10 +3,14 @@
 mod cluster {
     mod compaction;
     mod controllers;
+    mod dead_letters;
     mod disks;
     mod elections;
+    mod feature_levels;
     mod followers;
     mod hanging;
+    mod heartbeats;
+    mod internal_topics;
     mod lag;
     mod leaders;
     pub(crate) mod login;
@@ -16,6 +20,7 @@ mod cluster {
     mod settings;
     mod shares;
     mod stale;
+    mod startup;
     mod streams;
     mod tapped;
     mod tiers;
@@ -25,8 +30,8 @@ mod cluster {
 }
 
 use client::{
-    Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, Start,
-    ToSend,
+    Admin, Client, ClientOptions, ConfigResource, Consumer, ConsumerOptions, Isolation, NewTopic, Producer,
+    ProducerOptions, Start, ToSend,
 };
 use cluster::nodes::Cluster;
 use std::collections::BTreeMap;
@@ -51,6 +56,24 @@ async fn make(client: &Client, name: &str, partitions: i32) {
         ..NewTopic::default()
     };
     Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
+}
+
+/// Creates a topic with one partition and the cluster's default replication factor.
+async fn create(client: &Client, name: &str, configs: &[(&str, &str)]) -> Result<(), client::Error> {
+    let configs = configs.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned())).collect();
+    let topic = NewTopic { name: name.to_owned(), partitions: Some(1), configs, ..NewTopic::default() };
+    Admin::new(client.clone()).create_topic(&topic, false).await.map(drop)
+}
+
+/// Sets one config of a resource, or deletes it if `value` is `None`.
+async fn set_config(
+    client: &Client,
+    resource: &ConfigResource,
+    name: &str,
+    value: Option<&str>,
+) -> Result<(), client::Error> {
+    let changes = BTreeMap::from([(name.to_owned(), value.map(str::to_owned))]);
+    Admin::new(client.clone()).alter_configs(resource, &changes).await.map(drop)
 }
 
 /// Waits for the nodes, and makes the topic `t` with so many partitions.

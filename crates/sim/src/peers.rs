@@ -47,6 +47,7 @@ impl Alone {
             markers: lane(),
             shares: lane(),
             observation: lane(),
+            heartbeats: lane(),
             signs: lane(),
             epochs: lane(),
         }
@@ -247,6 +248,7 @@ impl Between {
             shares: lane(7),
             signs: lane(9),
             epochs: lane(10),
+            heartbeats: lane(11),
         }
     }
 

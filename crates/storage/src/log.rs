@@ -262,6 +262,12 @@ impl Log {
         self.segments.len()
     }
 
+    /// Returns the base offset of the active segment. All earlier records are in closed segments.
+    #[must_use]
+    pub fn active_segment_base(&self) -> Offset {
+        self.segments.last().map_or(self.log_end, |segment| segment.base)
+    }
+
     /// Why the log takes nothing any more, if so.
     #[must_use]
     pub fn offline(&self) -> Option<&DiskError> {

@@ -11,6 +11,7 @@ pub struct RemoteLog {
     by_first: BTreeMap<(Offset, Uuid), RemoteSegment>,
     firsts: BTreeMap<Uuid, Offset>,
     deleted: Option<Timestamp>,
+    deleted_end: Offset,
 }
 
 impl RemoteLog {
@@ -27,6 +28,10 @@ impl RemoteLog {
             }
             Event::Changed { id, broker, at, custom_metadata, state } => {
                 let Some(first) = self.firsts.get(&id).copied() else { return };
+                let uploaded = self.by_first.get(&(first, id)).filter(|one| one.state == SegmentState::CopyFinished);
+                if let Some(segment) = uploaded.filter(|_| state >= SegmentState::DeleteStarted) {
+                    self.deleted_end = self.deleted_end.max(segment.end());
+                }
                 if state == SegmentState::DeleteFinished {
                     self.firsts.remove(&id);
                     self.by_first.remove(&(first, id));
@@ -42,6 +47,14 @@ impl RemoteLog {
             Event::Deleted { state: DeletionState::Started, .. } => {}
             Event::Deleted { state: DeletionState::Finished, .. } => self.deleted = None,
         }
+    }
+
+    /// Returns the highest end offset of an uploaded segment whose deletion is recorded, or 0.
+    ///
+    /// Only this is evidence that records are gone. A segment that is merely not listed may still be in the store.
+    #[must_use]
+    pub fn deleted_end(&self) -> Offset {
+        self.deleted_end
     }
 
     /// Whether nothing is in the store.

@@ -97,9 +97,14 @@ pub(crate) fn load_properties(path: &Path) -> Result<Properties, Failure> {
     Ok(Properties::parse(&text))
 }
 
+/// Replaces the placeholders of config providers in properties that come from `source`.
+pub(crate) fn resolve_placeholders(properties: &Properties, source: &str) -> Result<Properties, Failure> {
+    net::resolve_placeholders(properties).map_err(|error| Failure::said(format!("{source}: {error}")))
+}
+
 /// A node's configuration from properties that come from `source`.
 pub(crate) fn check_config(properties: &Properties, source: &str, warn: impl Fn(&str)) -> Result<NodeConfig, Failure> {
-    let startup = NodeConfig::from_properties(properties);
+    let startup = NodeConfig::from_properties(&resolve_placeholders(properties, source)?);
     let startup = startup.map_err(|errors| Failure::said(format!("{source}: {}", errors.join("; "))))?;
     startup.warnings.iter().for_each(|warning| warn(&warning.0));
     Ok(startup.config)

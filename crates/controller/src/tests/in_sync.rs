@@ -16,6 +16,7 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
+use std::collections::BTreeMap;
 
 /// Three brokers, and a partition that broker 1 leads.
 fn rig() -> Rig {
@@ -42,6 +43,7 @@ impl Rig {
             wall: Timestamp(0),
             log_end: Offset(100),
             kraft_version: 1,
+            host: None,
             by: "",
             spend: crate::FREE,
         };
@@ -366,8 +368,8 @@ fn a_new_controller_gives_each_broker_a_whole_session_and_fences_those_that_stay
     let mut rig = rig();
     let now = Monotonic(0).plus_millis(50_000);
     rig.controller.begin_sessions(now, NodeId(1), None);
-    assert!(rig.controller.tick(now.plus_millis(8_999), NodeId(1)).is_empty());
-    let records = rig.controller.tick(now.plus_millis(9_000), NodeId(1));
+    assert!(rig.controller.fence_expired(now.plus_millis(8_999), NodeId(1), &BTreeMap::new()).is_empty());
+    let records = rig.controller.fence_expired(now.plus_millis(9_000), NodeId(1), &BTreeMap::new());
     rig.commit(Decision { records, reply: () });
     let now = partition(&rig);
     assert_eq!((now.leader, ids(&now.isr)), (NodeId(1), vec![1]), "its own broker lives as it does");
@@ -378,8 +380,8 @@ fn the_broker_beside_a_silent_controller_gets_no_new_session_from_its_successor(
     let mut rig = rig();
     let at = |ms| Monotonic(0).plus_millis(ms);
     rig.controller.begin_sessions(at(50_000), NodeId(1), Some((NodeId(2), at(48_000))));
-    assert!(rig.controller.tick(at(56_999), NodeId(1)).is_empty());
-    let records = rig.controller.tick(at(57_000), NodeId(1));
+    assert!(rig.controller.fence_expired(at(56_999), NodeId(1), &BTreeMap::new()).is_empty());
+    let records = rig.controller.fence_expired(at(57_000), NodeId(1), &BTreeMap::new());
     rig.commit(Decision { records, reply: () });
     assert_eq!(ids(&partition(&rig).isr), [1, 3]);
 }
@@ -398,8 +400,8 @@ fn a_broker_that_sends_heartbeats_seldom_may_miss_as_many() {
             rig.commit(decision);
         }
     }
-    assert!(rig.controller.tick(at(59_999), NodeId::NONE).is_empty());
-    assert!(!rig.controller.tick(at(60_000), NodeId::NONE).is_empty());
+    assert!(rig.controller.fence_expired(at(59_999), NodeId::NONE, &BTreeMap::new()).is_empty());
+    assert!(!rig.controller.fence_expired(at(60_000), NodeId::NONE, &BTreeMap::new()).is_empty());
 }
 
 /// A topic that would rather lose records than wait gets any leader that there is; others wait for theirs (R11).

@@ -42,7 +42,7 @@ fn set(
 fn configs_that_no_running_node_can_follow_are_refused() {
     let rig = Rig::new(1);
     let code = |kind, name, key, value| {
-        let decision = rig.controller.incremental_alter_configs(&set(kind, name, key, value));
+        let decision = rig.controller.incremental_alter_configs(&set(kind, name, key, value), None);
         ErrorCode::from_code(decision.reply.responses[0].error_code).unwrap()
     };
     assert_eq!(code(BROKER, "1", "max.connections", "10"), ErrorCode::None);
@@ -74,8 +74,9 @@ fn kafka_4_4_0_configs_change_where_kafkas_do() {
     let kafkas: BTreeMap<&str, &str> =
         include_str!("../../testdata/updatable.txt").lines().filter_map(|line| line.split_once(' ')).collect();
     assert_eq!(kafkas.len(), 88);
-    // Their values are refused, and not their change: the node has no such log dir or class.
-    let by_value = ["cordoned.log.dirs", "max.connections.per.ip.overrides", "principal.builder.class"];
+    // Their values are refused, and not their change: the node has no such provider, log dir or class.
+    let by_value =
+        ["config.providers", "cordoned.log.dirs", "max.connections.per.ip.overrides", "principal.builder.class"];
     for row in
         config::node_rows().iter().filter(|row| !row.name.starts_with("thalweg.") && !by_value.contains(&row.name))
     {
@@ -86,7 +87,7 @@ fn kafka_4_4_0_configs_change_where_kafkas_do() {
             Kind::String | Kind::List | Kind::Class | Kind::Password => "a",
         });
         let takes = |broker| {
-            let decision = rig.controller.incremental_alter_configs(&set(BROKER, broker, row.name, value));
+            let decision = rig.controller.incremental_alter_configs(&set(BROKER, broker, row.name, value), None);
             decision.reply.responses[0].error_code == 0
         };
         let modes = kafkas.get(row.name).copied().unwrap_or_default();
@@ -102,7 +103,8 @@ fn kafka_4_4_0_a_client_metrics_interval_that_is_no_number() {
     let rig = Rig::new(1);
     let cases = [("bbb", ErrorCode::InvalidConfig), ("5", ErrorCode::InvalidRequest), ("1000", ErrorCode::None)];
     for (value, expected) in cases {
-        let decision = rig.controller.incremental_alter_configs(&set(CLIENT_METRICS, "test", "interval.ms", value));
+        let decision =
+            rig.controller.incremental_alter_configs(&set(CLIENT_METRICS, "test", "interval.ms", value), None);
         assert_eq!(decision.reply.responses[0].error_code, expected.code(), "{value}");
     }
 }
@@ -131,7 +133,7 @@ fn every_feature_that_a_broker_lacks_is_named_with_the_command_that_lowers_it() 
 fn a_groups_timeouts_stay_between_the_brokers_bounds() {
     let rig = Rig::new(1);
     let code = |name, key, value| {
-        let decision = rig.controller.incremental_alter_configs(&set(GROUP, name, key, value));
+        let decision = rig.controller.incremental_alter_configs(&set(GROUP, name, key, value), None);
         ErrorCode::from_code(decision.reply.responses[0].error_code).unwrap()
     };
     assert_eq!(code("g", "consumer.session.timeout.ms", "50000"), ErrorCode::None);
@@ -149,7 +151,7 @@ fn a_groups_session_outlasts_its_heartbeats() {
         &[("group.consumer.min.session.timeout.ms", "1"), ("group.consumer.max.heartbeat.interval.ms", "60000")],
     );
     let mut code = |key, value| {
-        let decision = rig.controller.incremental_alter_configs(&set(GROUP, "g", key, value));
+        let decision = rig.controller.incremental_alter_configs(&set(GROUP, "g", key, value), None);
         let response = rig.commit(decision);
         ErrorCode::from_code(response.responses[0].error_code).unwrap()
     };
@@ -170,7 +172,7 @@ fn a_resource_or_key_that_is_named_twice_is_refused_everywhere() {
         resources: [one.clone(), one].concat(),
         ..IncrementalAlterConfigsRequest::default()
     };
-    let decision = rig.controller.incremental_alter_configs(&twice);
+    let decision = rig.controller.incremental_alter_configs(&twice, None);
     let invalid = ErrorCode::InvalidRequest.code();
     assert!(decision.records.is_empty() && decision.reply.responses.iter().all(|one| one.error_code == invalid));
     let config = |value: &'static str| alter_configs_request::AlterableConfig {
@@ -185,7 +187,7 @@ fn a_resource_or_key_that_is_named_twice_is_refused_everywhere() {
         ..Default::default()
     };
     let request = AlterConfigsRequest { resources: vec![resource], ..AlterConfigsRequest::default() };
-    let decision = rig.controller.alter_configs(&request);
+    let decision = rig.controller.alter_configs(&request, None);
     assert!(decision.records.is_empty() && decision.reply.responses[0].error_code == invalid);
 }
 

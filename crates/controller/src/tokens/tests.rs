@@ -30,7 +30,7 @@ fn with_tokens() -> Controller {
 
 fn asked(by: &str, wall: i64) -> Asked<'_> {
     let (wall, now, log_end) = (Timestamp(wall), Monotonic(0), Offset(0));
-    Asked { version: 3, now, wall, log_end, kraft_version: 1, by, spend: FREE }
+    Asked { version: 3, now, wall, log_end, kraft_version: 1, by, host: None, spend: FREE }
 }
 
 fn applied<R>(controller: &mut Controller, decision: Decision<R>) -> R {

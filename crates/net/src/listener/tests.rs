@@ -222,7 +222,8 @@ fn local_connections_are_not_paced_and_others_get_what_the_system_says() {
 
 #[test]
 fn all_addresses_are_those_of_ipv6_and_ipv4() {
-    let listener = Listener::bind_all(0, options()).expect("a free port");
+    let listener = Listener::reserve_all(0, options()).expect("a free port");
+    listener.opener().and_then(Opener::listen).expect("listening");
     let bound = listener.local_addr().expect("bound");
     assert!(bound.ip().is_unspecified());
     let mut reached = vec![SocketAddr::from((Ipv4Addr::LOCALHOST, bound.port()))];
@@ -233,7 +234,7 @@ fn all_addresses_are_those_of_ipv6_and_ipv4() {
     for address in reached {
         std::net::TcpStream::connect(address).unwrap_or_else(|error| panic!("{address}: {error}"));
     }
-    let taken = Listener::bind_all(bound.port(), options()).err().expect("the port is taken");
+    let taken = Listener::reserve_all(bound.port(), options()).err().expect("the port is taken");
     assert_eq!(taken.kind(), io::ErrorKind::AddrInUse);
 }
 

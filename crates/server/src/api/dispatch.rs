@@ -18,7 +18,6 @@ use protocol::frame::{self, HeaderError};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::alter_partition_request::AlterPartitionRequest;
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
-use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_registration_request::BrokerRegistrationRequest;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use protocol::wire::{Decode, Reader, Request, Response};
@@ -244,10 +243,10 @@ fn node_handler(key: ApiKey) -> Option<Handler> {
         ApiKey::Vote => |broker, caller, _, body| Ok(api::nodes::vote(broker, caller, &decode(caller, body)?)),
         ApiKey::BeginQuorumEpoch => |broker, caller, _, body| Ok(api::nodes::begin_quorum_epoch(broker, caller, &decode(caller, body)?)),
         ApiKey::EndQuorumEpoch => |broker, caller, _, body| Ok(api::nodes::end_quorum_epoch(broker, caller, &decode(caller, body)?)),
-        ApiKey::FetchSnapshot => |broker, caller, _, body| Ok(api::nodes::fetch_snapshot(broker, caller, &decode(caller, body)?)),
+        ApiKey::FetchSnapshot => |broker, caller, _, body| Ok(api::nodes::fetch_snapshot(broker, caller, decode(caller, body)?)),
         ApiKey::AlterPartition => |broker, caller, _, body| Ok(api::nodes::decide(broker, caller, decode::<AlterPartitionRequest>(caller, body)?)),
         ApiKey::BrokerRegistration => |broker, caller, _, body| Ok(api::nodes::decide(broker, caller, decode::<BrokerRegistrationRequest<'_>>(caller, body)?.into_owned())),
-        ApiKey::BrokerHeartbeat => |broker, caller, _, body| Ok(api::nodes::decide(broker, caller, decode::<BrokerHeartbeatRequest>(caller, body)?)),
+        ApiKey::BrokerHeartbeat => |broker, caller, _, body| Ok(api::nodes::heartbeat(broker, caller, decode(caller, body)?)),
         ApiKey::AllocateProducerIds => |broker, caller, _, body| Ok(api::nodes::decide(broker, caller, decode::<AllocateProducerIdsRequest>(caller, body)?)),
         ApiKey::ControllerRegistration => |broker, caller, _, body| Ok(api::nodes::decide(broker, caller, decode::<ControllerRegistrationRequest<'_>>(caller, body)?.into_owned())),
         ApiKey::AssignReplicasToDirs => |broker, caller, _, body| Ok(api::nodes::decide(broker, caller, decode::<AssignReplicasToDirsRequest>(caller, body)?)),

@@ -22,11 +22,13 @@ pub(crate) mod txn_offset_commit;
 
 use crate::broker::Broker;
 use crate::coordinators::{Answer, GroupCoordinator};
+use crate::partitions::partition::Partition;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use base::{ErrorCode, Refusal};
 use group::{Groups, RequestContext};
 use net::Reply;
+use protocol::ApiKey;
 use protocol::wire::Response;
 use rsm::Effects;
 use std::collections::BTreeMap;
@@ -133,7 +135,11 @@ fn decided(
     decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
 ) -> Result<Outcome, Answer<Groups>> {
     let asked = GroupCoordinator::shard_of(&broker.image(), group).and_then(|index| {
-        broker.groups.ask(index, |groups, now, ticket, effects| decide(groups, caller.in_group(now, ticket), effects))
+        let check = |partition: &Partition| check_writable(caller, partition);
+        let decide = |groups: &mut Groups, now, ticket, effects: &mut Effects<Groups>, ()| {
+            decide(groups, caller.in_group(now, ticket), effects);
+        };
+        broker.groups.ask_if(index, check, decide, None)
     });
     match asked {
         Ok(mut answer) => match answer.try_recv() {
@@ -143,6 +149,15 @@ fn decided(
         },
         Err(refusal) => Ok(Err(refusal)),
     }
+}
+
+/// Rejects an offset commit while the ISR is too small. Its append would fail and force a reload of all groups in the
+/// partition, and consumers keep committing.
+fn check_writable(caller: &Caller, partition: &Partition) -> Result<(), Refusal> {
+    if caller.key() != ApiKey::OffsetCommit {
+        return Ok(());
+    }
+    partition.check_min_isr().map_err(|refusal| Refusal::new(ErrorCode::CoordinatorNotAvailable, refusal.message))
 }
 
 async fn outcome_of(answer: Answer<Groups>) -> Outcome {

@@ -7,6 +7,7 @@ use controller::ControllerRequest;
 use net::Reply;
 use protocol::messages::begin_quorum_epoch_request::BeginQuorumEpochRequest;
 use protocol::messages::begin_quorum_epoch_response as begun;
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::end_quorum_epoch_request::EndQuorumEpochRequest;
 use protocol::messages::end_quorum_epoch_response as ended;
 use protocol::messages::fetch_request::FetchRequest;
@@ -16,7 +17,9 @@ use protocol::messages::fetch_snapshot_response as snapshot;
 use protocol::messages::vote_request::VoteRequest;
 use protocol::messages::vote_response as voted;
 use protocol::wire::Response;
+use quorum::Decided;
 use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 
 /// The first version of Fetch that names topics by id.
@@ -31,8 +34,36 @@ where
     R: ControllerRequest + 'static,
     R::Response<'static>: Response,
 {
-    let decided = broker.controller.ask(caller.version(), &request);
     let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let mut deciding = Box::pin(async move {
+        let decided = broker.controller.ask(caller.version(), &request).await;
+        reply_when_committed(broker, caller, request, decided)
+    });
+    // While the controller is busy, later requests of the connection wait, so that all are decided in order.
+    match deciding.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
+        Poll::Ready(reply) => reply,
+        Poll::Pending => Reply::Undecided(deciding),
+    }
+}
+
+/// BrokerHeartbeat (KIP-631).
+pub(crate) fn heartbeat(broker: &Arc<Broker>, caller: &Caller, request: BrokerHeartbeatRequest) -> Reply {
+    match broker.controller.receive_heartbeat(&request) {
+        Some(response) => caller.now(&response),
+        None => decide(broker, caller, request),
+    }
+}
+
+fn reply_when_committed<R>(
+    broker: Arc<Broker>,
+    caller: Caller,
+    request: R,
+    decided: Result<(R::Response<'static>, Decided), Refusal>,
+) -> Reply
+where
+    R: ControllerRequest + 'static,
+    R::Response<'static>: Response,
+{
     Reply::Later(Box::pin(async move {
         let outcome = match decided {
             Ok((reply, decided)) => {
@@ -120,17 +151,21 @@ pub(crate) fn fetch(broker: &Arc<Broker>, caller: &Caller, request: &FetchReques
 }
 
 /// FetchSnapshot (KIP-630).
-pub(crate) fn fetch_snapshot(broker: &Broker, caller: &Caller, request: &FetchSnapshotRequest<'_>) -> Reply {
-    let mut answer = broker.quorum.fetch_snapshot(request);
-    if caller.version() >= 1 {
-        answer.node_endpoints = leader(broker, |node_id, host, port| snapshot::NodeEndpoint {
-            node_id,
-            host,
-            port,
-            ..snapshot::NodeEndpoint::default()
-        });
-    }
-    caller.now(&answer)
+pub(crate) fn fetch_snapshot(broker: &Arc<Broker>, caller: &Caller, request: FetchSnapshotRequest<'_>) -> Reply {
+    let (answer, broker, caller) =
+        (broker.quorum.fetch_snapshot(request.into_owned()), Arc::clone(broker), caller.clone());
+    Reply::Later(Box::pin(async move {
+        let mut answer = answer.await;
+        if caller.version() >= 1 {
+            answer.node_endpoints = leader(&broker, |node_id, host, port| snapshot::NodeEndpoint {
+                node_id,
+                host,
+                port,
+                ..snapshot::NodeEndpoint::default()
+            });
+        }
+        caller.later(&answer)
+    }))
 }
 
 /// Where the quorum's leader is, in the form of a message.

@@ -46,15 +46,23 @@ impl Provider {
             keys: Mutex::default(),
             lacks_one: AtomicBool::default(),
         };
-        match &provider.source {
-            // A file that is missing stays missing; a provider may only be restarting.
-            Source::File(..) => provider.read()?,
-            Source::Https { .. } => provider.refresh(),
+        // A missing file stays missing. An HTTPS provider may be slow or restarting, so only `refresh` contacts it.
+        if matches!(provider.source, Source::File(..)) {
+            provider.read()?;
         }
         Ok(provider)
     }
 
-    /// Reads the keys again when that is due.
+    /// Takes over the keys that `previous` has fetched, if it has the same URL.
+    pub(super) fn inherit_keys(&self, previous: &Provider) {
+        if let (Source::Https { url, .. }, Source::Https { url: before, .. }) = (&self.source, &previous.source)
+            && url == before
+        {
+            self.keys.lock().clone_from(&previous.keys.lock());
+        }
+    }
+
+    /// Reloads the keys if that is due. Blocks until the provider responds or times out.
     pub(super) fn refresh(&self) {
         let is_due = match &self.source {
             Source::File(path, changed) => changed_at(path) != *changed.lock(),
@@ -68,8 +76,8 @@ impl Provider {
             return;
         }
         match self.read() {
-            Ok(()) => tracing::info!("the keys of the tokens' provider were read"),
-            Err(why) => tracing::error!(%why, "tokens are checked with the keys that were there before"),
+            Ok(()) => tracing::info!("loaded the OAuth signing keys"),
+            Err(error) => tracing::error!(%error, "failed to refresh the OAuth signing keys; using the cached keys"),
         }
     }
 

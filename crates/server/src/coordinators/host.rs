@@ -24,12 +24,18 @@ type Released<M> = Vec<(Asker<M>, Result<<M as Machine>::Reply, Refusal>)>;
 /// Batches whose way to the high watermark is timed at a time; more are not.
 const TIMED_BATCHES_MAX: usize = 64;
 
+/// The delay before the second reload after consecutive failed appends, ms. It doubles up to the maximum.
+const RELOAD_BACKOFF_MS: i64 = 100;
+const RELOAD_BACKOFF_MAX_MS: i64 = 2_000;
+/// How often a shard with an expired timer checks whether its ISR is large enough again, ms.
+const MIN_ISR_CHECK_MS: i64 = 250;
+
 /// Where a shard stands, for the metrics.
 pub(super) const STATES: [&str; 3] = ["loading", "active", "closed"];
 
 enum Phase<M: Hosted> {
-    /// To be loaded by the coordinator's thread.
-    Loading,
+    /// To be loaded by the coordinator's thread, not before this time.
+    Loading(Monotonic),
     Open(Box<Shard<M>>),
     /// Leadership is lost, or the log dir: nothing more happens.
     Closed,
@@ -41,6 +47,8 @@ struct Inner<M: Hosted> {
     next_ticket: u64,
     /// Where batches end that are appended and not committed, and since when.
     uncommitted: VecDeque<(Offset, Monotonic)>,
+    /// The delay before the next reload, ms. It is 0 unless the last append failed.
+    reload_backoff_ms: i64,
 }
 
 /// The newest metadata, and what of it the machine has not been told.
@@ -106,7 +114,8 @@ impl<M: Hosted> Host<M> {
         image: MetadataImage,
     ) -> Arc<Self> {
         let (waiting, uncommitted) = Default::default();
-        let inner = Inner { phase: Phase::Loading, waiting, next_ticket: 0, uncommitted };
+        let inner =
+            Inner { phase: Phase::Loading(Monotonic(0)), waiting, next_ticket: 0, uncommitted, reload_backoff_ms: 0 };
         let deadline = AtomicU64::new(u64::MAX);
         let untold = Mutex::new(Untold { image, topics: Vec::new(), is_new: false });
         Arc::new(Self { partition, epoch, clock, metrics, inner: Mutex::new(inner), untold, outbox, deadline })
@@ -121,7 +130,7 @@ impl<M: Hosted> Host<M> {
     }
 
     pub(super) fn wants_loading(&self) -> bool {
-        matches!(self.inner.lock().phase, Phase::Loading)
+        matches!(self.inner.lock().phase, Phase::Loading(at) if at <= self.clock.monotonic())
     }
 
     /// Keeps a change of the metadata for [`Host::follow_metadata`]: `topics` were made, changed or removed.
@@ -154,7 +163,7 @@ impl<M: Hosted> Host<M> {
                 let took = self.clock.monotonic().since(now.mono);
                 M::coordinator_metrics(&self.metrics).load_seconds.observe(took);
                 let mut inner = self.inner.lock();
-                if matches!(inner.phase, Phase::Loading) {
+                if matches!(inner.phase, Phase::Loading(_)) {
                     // Again: while it was loading, nobody was told that it has moved.
                     shard.on_high_watermark(self.committed());
                     inner.phase = Phase::Open(shard);
@@ -187,7 +196,7 @@ impl<M: Hosted> Host<M> {
                 let found = check(&self.partition)?;
                 shard.decide(|machine, effects| decide(machine, now, ticket, effects, found));
             }
-            Phase::Loading => {
+            Phase::Loading(_) => {
                 let why = format!("{} is being loaded", self.partition.tp);
                 return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, why));
             }
@@ -212,13 +221,17 @@ impl<M: Hosted> Host<M> {
         }
     }
 
-    /// Fires what is due.
+    /// Fires the timers that are due. They wait while the ISR is too small, because most of them write, and each failed
+    /// write costs a reload.
     pub(super) fn tick(&self, now: Now) {
         if self.next_deadline().is_none_or(|at| at > now.mono) {
             return;
         }
         let mut inner = self.inner.lock();
         if let Phase::Open(shard) = &mut inner.phase {
+            if self.partition.check_min_isr().is_err() {
+                return self.deadline.store(now.mono.plus_millis(MIN_ISR_CHECK_MS).0, Ordering::Release);
+            }
             shard.tick(now);
             let released = self.pump(&mut inner, now);
             drop(inner);
@@ -237,11 +250,12 @@ impl<M: Hosted> Host<M> {
             match appended {
                 Ok(log_end) => {
                     shard.on_appended(log_end);
+                    inner.reload_backoff_ms = 0;
                     if inner.uncommitted.len() < TIMED_BATCHES_MAX {
                         inner.uncommitted.push_back((log_end, ended));
                     }
                 }
-                Err(refusal) => return self.fail(inner, &refusal),
+                Err(refusal) => return self.fail(inner, now, &refusal),
             }
             let high_watermark = self.committed();
             shard.on_high_watermark(high_watermark);
@@ -269,17 +283,20 @@ impl<M: Hosted> Host<M> {
         }
     }
 
-    /// The machine is ahead of its log: it is thrown away and loaded anew, and clients ask again.
-    fn fail(&self, inner: &mut Inner<M>, refusal: &Refusal) -> Released<M> {
-        if refusal.code == ErrorCode::NotLeaderOrFollower {
-            // A change of leaders reaches the partition before its coordinator.
-            tracing::debug!(partition = %self.partition.tp, %refusal, "another node coordinates this partition now");
+    /// Handles a failed append. The state machine is now ahead of its log, so it is discarded and reloaded, with
+    /// back-off while appends keep failing. Waiting requests get a retriable error.
+    fn fail(&self, inner: &mut Inner<M>, now: Now, refusal: &Refusal) -> Released<M> {
+        // A leader change reaches the partition before its coordinator.
+        if refusal.code == ErrorCode::NotLeaderOrFollower || inner.reload_backoff_ms > 0 {
+            tracing::debug!(partition = %self.partition.tp, %refusal, "coordinator append failed");
         } else {
-            tracing::error!(partition = %self.partition.tp, %refusal, "a coordinator's records cannot be appended");
+            tracing::error!(partition = %self.partition.tp, %refusal, "coordinator append failed; reloading its state");
         }
+        let reload_at = now.mono.plus_millis(inner.reload_backoff_ms);
+        inner.reload_backoff_ms = (2 * inner.reload_backoff_ms).clamp(RELOAD_BACKOFF_MS, RELOAD_BACKOFF_MAX_MS);
         let is_over = refusal.code == ErrorCode::KafkaStorageError;
-        inner.end(if is_over { Phase::Closed } else { Phase::Loading }, &self.metrics);
-        self.deadline.store(0, Ordering::Release);
+        inner.end(if is_over { Phase::Closed } else { Phase::Loading(reload_at) }, &self.metrics);
+        self.deadline.store(if is_over { u64::MAX } else { reload_at.0 }, Ordering::Release);
         let code = match refusal.code {
             ErrorCode::KafkaStorageError | ErrorCode::NotLeaderOrFollower => ErrorCode::NotCoordinator,
             _ => ErrorCode::CoordinatorNotAvailable,
@@ -299,7 +316,7 @@ impl<M: Hosted> Host<M> {
     pub(super) fn look(&self, see: impl FnOnce(&M)) -> (&'static str, usize) {
         let mut inner = self.inner.lock();
         let state = match &mut inner.phase {
-            Phase::Loading => STATES[0],
+            Phase::Loading(_) => STATES[0],
             Phase::Open(shard) => {
                 shard.decide(|machine, _| machine.tell(&self.metrics));
                 see(shard.machine());

@@ -72,7 +72,7 @@ pub(super) type Addresses = Vec<(Listener, SocketAddr)>;
 pub(super) struct Built {
     pub(super) broker: Arc<Broker>,
     pub(super) addresses: Addresses,
-    /// In the order of the addresses; none where the node's owner hands it its frames.
+    /// Bound but not listening yet, in the order of the addresses; none where the node's owner hands it its frames.
     pub(super) sockets: Vec<net::Listener>,
     pub(super) registration: Registration,
     /// Whether other nodes may be in the quorum: then the broker is neither registered nor does it serve yet.
@@ -233,7 +233,11 @@ fn link(
     partitions: &Arc<Partitions>,
     lanes: &Lanes,
 ) -> ControllerLink {
-    let ways = Ways { own: Arc::clone(&lanes.controller), forwarded: Arc::clone(&lanes.forwarded) };
+    let ways = Ways {
+        heartbeats: Arc::clone(&lanes.heartbeats),
+        own: Arc::clone(&lanes.controller),
+        forwarded: Arc::clone(&lanes.forwarded),
+    };
     ControllerLink::new(Arc::clone(quorum), Arc::clone(clock), Arc::clone(partitions) as _, ways)
 }
 
@@ -281,7 +285,8 @@ fn around_metadata(
     Surroundings { committer, write_ahead, clock: Arc::clone(clock), peers, errands }
 }
 
-/// The connections to the other nodes. Records of partitions have a thread of their own.
+/// Creates the connections to the other nodes. Handling a response for replicas, markers or shares can wait for a disk,
+/// so those do not share a thread with heartbeats and the quorum.
 fn lanes(config: &NodeConfig, environment: &Environment, authentication: &Authentication) -> Lanes {
     if let Some(given) = &environment.lanes {
         return given.clone();
@@ -289,16 +294,18 @@ fn lanes(config: &NodeConfig, environment: &Environment, authentication: &Authen
     let id = config.node_id;
     let (controllers, brokers) = (|| authentication.to_controllers.clone(), || authentication.to_brokers.clone());
     let quorum = SocketPeers::on_demand(id.to_string(), controllers());
+    let markers = SocketPeers::on_demand(format!("{id}-markers"), brokers());
     Lanes {
+        heartbeats: quorum.beside(format!("{id}-heartbeats"), controllers()),
         controller: quorum.beside(format!("{id}-controller"), controllers()),
         forwarded: quorum.beside(format!("{id}-clients"), controllers()),
         signs: quorum.beside(format!("{id}-signs"), brokers()),
         epochs: quorum.beside(format!("{id}-epochs"), brokers()),
         transactions: quorum.beside(format!("{id}-transactions"), brokers()),
-        markers: quorum.beside(format!("{id}-markers"), brokers()),
-        shares: quorum.beside(format!("{id}-shares"), brokers()),
+        shares: markers.beside(format!("{id}-shares"), brokers()),
         observation: quorum.beside(format!("{id}-observation"), brokers()),
         replicas: SocketPeers::on_demand(format!("broker-{id}-fetcher-0"), brokers()),
+        markers,
         quorum,
     }
 }
@@ -411,8 +418,8 @@ fn open(
     let opened = match network {
         Network::Frames if all => return Ok((None, (Ipv4Addr::UNSPECIFIED, bind.port).into())),
         Network::Frames => return Ok((None, resolve(bind)?)),
-        Network::Sockets if all => net::Listener::bind_all(bind.port, options)?,
-        Network::Sockets => net::Listener::bind(resolve(bind)?, options)?,
+        Network::Sockets if all => net::Listener::reserve_all(bind.port, options)?,
+        Network::Sockets => net::Listener::reserve(resolve(bind)?, options)?,
     };
     let local = opened.local_addr()?;
     Ok((Some(opened), local))

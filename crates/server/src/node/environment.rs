@@ -66,7 +66,9 @@ pub struct Lanes {
     pub signs: Arc<dyn Peers>,
     /// For asking replicas which leader epoch they know.
     pub epochs: Arc<dyn Peers>,
-    /// For the node's own requests to the controller, heartbeats among them.
+    /// For heartbeats to the controller.
+    pub heartbeats: Arc<dyn Peers>,
+    /// For the node's other requests to the controller.
     pub controller: Arc<dyn Peers>,
     /// For requests of clients that are forwarded to the controller.
     pub forwarded: Arc<dyn Peers>,

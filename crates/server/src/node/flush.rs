@@ -28,6 +28,9 @@ fn try_to(broker: &Broker, at: usize, handle: &LogDirHandle, wanted: Wanted) -> 
     }
     if wanted.checkpoint {
         move_recovery_points(broker, at, handle)?;
+    } else if wanted.closed_segments {
+        let waiting: Vec<_> = broker.partitions.in_dir(at).into_iter().filter(|log| log.awaits_flush()).collect();
+        waiting.chunks(FLUSHED_AT_ONCE).try_for_each(|group| flush_group(broker, at, group, false))?;
     }
     // A flush has synced most segments, which makes this cheap.
     if wanted.retire {

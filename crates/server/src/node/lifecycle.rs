@@ -8,6 +8,7 @@ mod patience;
 
 use crate::broker::Broker;
 use crate::node::errands::Errands;
+use crate::node::pending_listeners::PendingListeners;
 use base::{ErrorCode, Monotonic, Refusal, Uuid};
 use listing::{Listing, register_controller};
 use metadata::BrokerRegistration;
@@ -77,11 +78,14 @@ pub(crate) struct Lifecycle {
     failure: Option<Refusal>,
     patience: Patience,
     listing: Listing,
+    listeners: PendingListeners,
+    /// When the next heartbeat to all voters may be sent.
+    next_broadcast: Monotonic,
 }
 
 impl Lifecycle {
     /// Of a broker that is registered already when its epoch is known.
-    pub(crate) fn new(broker: Arc<Broker>, registration: Registration) -> Self {
+    pub(super) fn new(broker: Arc<Broker>, registration: Registration, listeners: PendingListeners) -> Self {
         let is_known = broker.epoch.load(Ordering::Acquire) >= 0;
         Self {
             stage: if is_known { Stage::Known } else { Stage::New },
@@ -92,6 +96,8 @@ impl Lifecycle {
             failure: None,
             patience: Patience::default(),
             listing: Listing::default(),
+            listeners,
+            next_broadcast: broker.clock.monotonic(),
             registration,
             broker,
         }
@@ -128,6 +134,23 @@ impl Lifecycle {
                 self.beat(now, offline, is_leaving, errands);
             }
             Stage::New | Stage::Known | Stage::Told => {}
+        }
+        if reached == stage::SERVING {
+            self.broadcast_if_unsure(now, offline);
+        }
+    }
+
+    /// Sends heartbeats to all voters while this node may not know the active controller. A node whose metadata disk
+    /// hangs does not notice an election, but its broker must not lose its session for that.
+    fn broadcast_if_unsure(&mut self, now: Monotonic, offline: &[Uuid]) {
+        let is_overdue = match self.stage {
+            Stage::Beating(_) => now >= self.next,
+            Stage::Known => false,
+            Stage::New | Stage::Registering(_) | Stage::Told => return,
+        };
+        if now >= self.next_broadcast && (is_overdue || self.failure.is_some() || self.broker.quorum.is_busy()) {
+            self.next_broadcast = now.plus_millis(self.interval_ms);
+            self.broker.controller.broadcast_heartbeat(HEARTBEAT_VERSION, &self.broker.heartbeat(offline), TIMEOUT);
         }
     }
 
@@ -230,10 +253,14 @@ impl Lifecycle {
         self.told_offline = offline.len();
         let request = BrokerHeartbeatRequest { want_shut_down, ..self.broker.heartbeat(offline) };
         self.told_offset = request.current_metadata_offset;
+        let can_unfence = request.current_metadata_offset >= request.broker_epoch;
+        if can_unfence && let Err(error) = self.listeners.listen() {
+            return self.broker.halt.set(error.to_string());
+        }
         let (sender, receiver) = oneshot::channel();
         let broker = Arc::clone(&self.broker);
         errands.add(async move {
-            drop(sender.send(broker.controller.ask_wherever(HEARTBEAT_VERSION, &request, TIMEOUT).await));
+            drop(sender.send(broker.controller.heartbeat(HEARTBEAT_VERSION, &request, TIMEOUT).await));
         });
         self.stage = Stage::Beating(receiver);
         self.next = now.plus_millis(self.interval_ms);
@@ -270,15 +297,14 @@ impl Lifecycle {
         }
     }
 
-    /// The controller lets the broker serve. By now it has read the metadata of its own registration, so that folders
-    /// that belong to no topic are known.
-    fn serve(&self) {
+    /// Starts serving clients, after the controller has unfenced the broker.
+    fn serve(&mut self) {
         let before =
             self.broker.stage.compare_exchange(stage::STARTING, stage::SERVING, Ordering::AcqRel, Ordering::Acquire);
-        if before.is_ok() {
-            self.broker.partitions.put_strays_aside();
-            self.broker.ready.store(true, Ordering::Release);
-            tracing::info!("this node serves");
+        if before.is_ok()
+            && let Err(error) = self.listeners.accept()
+        {
+            self.broker.halt.set(error.to_string());
         }
     }
 }

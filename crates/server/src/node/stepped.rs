@@ -13,7 +13,9 @@ use crate::node::background::{Background, remove_due};
 use crate::node::cleaner;
 use crate::node::environment::Environment;
 use crate::node::flush;
-use crate::node::lifecycle::{Lifecycle, Registration};
+use crate::node::heartbeat::Heartbeat;
+use crate::node::lifecycle::Registration;
+use crate::node::pending_listeners::PendingListeners;
 use crate::partitions::partition::PartitionView;
 use crate::replicas::{Replicas, Syncs};
 use crate::request::session::Session;
@@ -42,6 +44,7 @@ pub struct SteppedNode {
     registration: Registration,
     service: Rc<NodeService>,
     tasks: Rc<Tasks>,
+    heartbeat: Heartbeat,
     background: Background,
     /// The round under way of each log dir.
     rounds: Vec<Option<Round>>,
@@ -105,7 +108,8 @@ impl SteppedNode {
             registration: registration.clone(),
             service: Rc::new(NodeService::new(Arc::clone(&broker))),
             tasks,
-            background: Background::new(Arc::clone(&broker), Lifecycle::new(Arc::clone(&broker), registration)),
+            heartbeat: Heartbeat::new(Arc::clone(&broker), registration, PendingListeners::default()),
+            background: Background::new(Arc::clone(&broker)),
             rounds: broker.log_dirs.iter().map(|_| None).collect(),
             connections: 0,
             broker,
@@ -257,9 +261,9 @@ impl SteppedNode {
         self.broker.quorum.publish()
     }
 
-    /// One turn of housekeeping, of the removal of deleted files, and of the flushers that housekeeping asks for
-    /// something.
+    /// Runs one tick of the heartbeat thread, housekeeping, the removal of deleted files and the flushers.
     pub fn housekeep(&mut self) {
+        self.heartbeat.tick(self.broker.clock.monotonic());
         self.background.tick(self.broker.clock.monotonic(), self.broker.clock.wall());
         remove_due(&self.broker, &|| true);
         self.broker

@@ -2,8 +2,10 @@
 
 use super::background::{Background, remove_due};
 use super::build::sync_round;
-use super::lifecycle::{Lifecycle, Registration, stage};
+use super::heartbeat::Heartbeat;
+use super::lifecycle::{Registration, stage};
 use super::on_demand::OnDemand;
+use super::pending_listeners::PendingListeners;
 use super::{Node, StartError, cleaner, flush, priority};
 use crate::api::service::NodeService;
 use crate::broker::Broker;
@@ -18,7 +20,7 @@ use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
 use storage::SyncTicket;
-use tokio::sync::oneshot;
+use tokio::sync::{oneshot, watch};
 
 /// Threads that bring cold ranges into memory. More would only make a disk seek more.
 const COLD_READERS: usize = 2;
@@ -26,27 +28,71 @@ const COLD_READERS: usize = 2;
 const TICK: Duration = Duration::from_millis(100);
 /// The same, while the node waits for its controller.
 pub(super) const SHORT_TICK: Duration = Duration::from_millis(10);
+/// How often key and certificate files are checked for changes.
+const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(5);
 
 impl Node {
-    pub(super) fn serve(&mut self, sockets: Vec<net::Listener>) -> Result<(), StartError> {
+    /// Starts the event loops. Returns the listeners for clients, which stay closed until the broker is ready.
+    ///
+    /// Controller listeners get a loop of their own: the loops for clients write to the data disks, and heartbeats and
+    /// votes must not wait for that.
+    pub(super) fn serve(&mut self, sockets: Vec<net::Listener>) -> Result<PendingListeners, StartError> {
+        let config = Arc::clone(&self.broker.config);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
-        let count = if self.broker.config.threads == 0 { cores } else { self.broker.config.threads };
+        let client_loops = if config.threads == 0 { cores } else { config.threads };
         let (trigger, shutdown) = ShutdownTrigger::new();
         self.trigger = Some(trigger);
-        let mut acceptors = Vec::new();
+        let sockets = config.listeners.iter().zip(sockets);
+        let (for_controllers, for_clients) = sockets.partition(|(listener, _)| listener.is_controller);
+        self.start_loops("controller-loop", 1, for_controllers, &shutdown)?.accept()?;
+        let mut listeners = self.start_loops("loop", client_loops, for_clients, &shutdown)?;
+        if self.broker.has_begun() {
+            listeners.accept()?;
+        }
+        Ok(listeners)
+    }
+
+    /// Starts `count` event loops that share the connections of `sockets`, or none if there is no socket.
+    fn start_loops(
+        &mut self,
+        name: &str,
+        count: usize,
+        sockets: Vec<(&config::Listener, net::Listener)>,
+        shutdown: &Shutdown,
+    ) -> Result<PendingListeners, StartError> {
+        let (mut pending, mut acceptors) = (PendingListeners::default(), Vec::new());
         let mut loops: Vec<Vec<ConnectionLoop>> = (0..count).map(|_| Vec::new()).collect();
-        for socket in sockets {
+        for (listener, socket) in sockets {
+            pending.add(&listener.name, &socket)?;
             let (acceptor, shares) = socket.spread(count);
-            acceptors.push(acceptor);
+            acceptors.push((acceptor, pending.accepting()));
             loops.iter_mut().zip(shares).for_each(|(all, share)| all.push(share));
         }
-        let mut acceptors = Some(acceptors);
-        for (at, shares) in loops.into_iter().enumerate() {
-            let acceptors = acceptors.take();
-            let shutdown = shutdown.clone();
-            let body = move |broker: &Arc<Broker>| run_loop(broker, shares, acceptors.unwrap_or_default(), &shutdown);
-            self.loops.push(self.spawn_vital(format!("loop-{at}"), body).map_err(StartError::Threads)?);
+        for (at, shares) in loops.into_iter().enumerate().filter(|(_, shares)| !shares.is_empty()) {
+            let (acceptors, shutdown) = (std::mem::take(&mut acceptors), shutdown.clone());
+            let body = move |broker: &Arc<Broker>| run_loop(broker, shares, acceptors, &shutdown);
+            self.loops.push(self.spawn_vital(format!("{name}-{at}"), body).map_err(StartError::Threads)?);
         }
+        Ok(pending)
+    }
+
+    /// Starts the thread that reloads certificates and OAuth signing keys, and waits for its first pass.
+    ///
+    /// The thread is not joined: it may be waiting for an OAuth provider, and it holds no log dir.
+    pub(super) fn start_credential_refresh(&mut self) -> std::io::Result<()> {
+        let authentication = Arc::clone(&self.broker.authentication);
+        if !authentication.has_credentials() {
+            return Ok(());
+        }
+        let (first_pass, passed) = std::sync::mpsc::sync_channel::<()>(0);
+        let mut first_pass = Some(first_pass);
+        let body = self.each_tick(move |_| {
+            authentication.refresh();
+            drop(first_pass.take());
+            CREDENTIALS_INTERVAL
+        });
+        std::thread::Builder::new().name("credentials".into()).spawn(body)?;
+        let _disconnected = passed.recv();
         Ok(())
     }
 
@@ -154,22 +200,38 @@ impl Node {
     }
 
     /// Housekeeping also starts the threads that were prepared, once they are needed.
-    pub(super) fn start_housekeeping(&mut self, registration: Registration) -> std::io::Result<()> {
-        let lifecycle = Lifecycle::new(Arc::clone(&self.broker), registration);
-        let mut background = Background::new(Arc::clone(&self.broker), lifecycle);
+    pub(super) fn start_housekeeping(&mut self) -> std::io::Result<()> {
+        let mut background = Background::new(Arc::clone(&self.broker));
         let broker = Arc::clone(&self.broker);
         let prepared: Vec<_> = self.chores.iter().chain(self.lag.iter().map(|(_, lag)| lag)).cloned().collect();
         let body = self.each_tick(move |_| {
             let _vital = broker.halt.on_panic("housekeeping");
             background.tick(broker.clock.monotonic(), broker.clock.wall());
             prepared.iter().for_each(|thread| thread.look(&broker));
-            if broker.stage.load(Ordering::Acquire) == stage::SERVING { TICK } else { SHORT_TICK }
+            if broker.is_ready() { TICK } else { SHORT_TICK }
         });
         self.housekeeping.push(std::thread::Builder::new().name("housekeeping".into()).spawn(body)?);
         self.start_mover()
     }
 
-    /// Housekeeping has a heartbeat to send, so work that takes seconds has threads of its own: removing ten thousand
+    /// Starts the heartbeat thread.
+    pub(super) fn start_heartbeat(
+        &mut self,
+        registration: Registration,
+        listeners: PendingListeners,
+    ) -> std::io::Result<()> {
+        let broker = Arc::clone(&self.broker);
+        let mut heartbeat = Heartbeat::new(Arc::clone(&broker), registration, listeners);
+        let body = self.each_tick(move |_| {
+            let _vital = broker.halt.on_panic("the heartbeat thread");
+            heartbeat.tick(broker.clock.monotonic());
+            if broker.stage.load(Ordering::Acquire) == stage::SERVING { TICK } else { SHORT_TICK }
+        });
+        self.housekeeping.push(std::thread::Builder::new().name("heartbeat".into()).spawn(body)?);
+        Ok(())
+    }
+
+    /// Housekeeping checks the ISRs, so work that takes seconds has threads of its own: removing ten thousand
     /// folders, and compacting logs.
     pub(super) fn prepare_chores(&mut self) {
         let broker = Arc::clone(&self.broker);
@@ -276,7 +338,13 @@ impl Node {
     }
 }
 
-fn run_loop(broker: &Arc<Broker>, shares: Vec<ConnectionLoop>, acceptors: Vec<net::Acceptor>, shutdown: &Shutdown) {
+/// Runs one event loop. Each acceptor starts when its receiver turns true.
+fn run_loop(
+    broker: &Arc<Broker>,
+    shares: Vec<ConnectionLoop>,
+    acceptors: Vec<(net::Acceptor, watch::Receiver<bool>)>,
+    shutdown: &Shutdown,
+) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
         Err(error) => return broker.halt.set(format!("an event loop cannot be made: {error}")),
@@ -285,10 +353,11 @@ fn run_loop(broker: &Arc<Broker>, shares: Vec<ConnectionLoop>, acceptors: Vec<ne
     let service = Rc::new(NodeService::new(Arc::clone(broker)));
     let all: Vec<_> =
         shares.into_iter().map(|share| tasks.spawn_local(share.run(Rc::clone(&service), shutdown.clone()))).collect();
-    for acceptor in acceptors {
+    for (acceptor, mut accepting) in acceptors {
         let shutdown = shutdown.clone();
         tasks.spawn_local(async move {
-            if let Err(error) = acceptor.run(shutdown).await {
+            let is_open = accepting.wait_for(|accepting| *accepting).await.is_ok();
+            if is_open && let Err(error) = acceptor.run(shutdown).await {
                 tracing::error!(%error, "a listener stopped accepting");
             }
         });

@@ -16,13 +16,13 @@ const VERSION_BITS: u128 = 0xf << 76;
 /// Version 8 is free for any use. The random ids of Apache Kafka have version 4.
 const VERSION_8: u128 = 8 << 76;
 
-/// A new incarnation id. Its UUID version tells the controller that this broker listens before it registers.
+/// A new incarnation id. Its UUID version tells the controller that this broker listens before it is unfenced.
 /// A broker of Apache Kafka opens its listener only after the controller has unfenced it.
 pub(super) fn incarnation(rng: &mut SeededRng) -> Uuid {
     Uuid(Uuid::random(rng).0 & !VERSION_BITS | VERSION_8)
 }
 
-fn listens_before_it_registers(incarnation: Uuid) -> bool {
+fn listens_before_unfencing(incarnation: Uuid) -> bool {
     incarnation.0 & VERSION_BITS == VERSION_8
 }
 
@@ -73,7 +73,7 @@ impl Watches {
             let watched = all.entry(other.node()).or_insert_with(|| {
                 // A broker that served before this controller took over may have died with the last one.
                 let has_served = is_first && !other.is_fenced();
-                let listens = has_served || listens_before_it_registers(other.record.incarnation_id);
+                let listens = has_served || listens_before_unfencing(other.record.incarnation_id);
                 let verdict = Verdict::new(listens && among_brokers(broker, other).is_some());
                 Watched { epoch: other.epoch(), verdict: Arc::new(verdict), watch: None }
             });
@@ -99,14 +99,14 @@ fn among_brokers<'r>(broker: &Broker, other: &'r BrokerRegistration) -> Option<(
 fn watch(broker: &Broker, other: &BrokerRegistration, verdict: Arc<Verdict>) -> Option<Watch> {
     let first = || other.record.end_points.first().map(|first| (&*first.host, first.port));
     let (host, port) = among_brokers(broker, other).or_else(first)?;
-    let (node, quorum) = (other.node(), Arc::downgrade(&broker.quorum));
+    let (node, epoch, quorum) = (other.node(), other.epoch(), Arc::downgrade(&broker.quorum));
     let refused = move |has_listened: bool| {
         if !verdict.has_gone(has_listened) {
             return;
         }
         let Some(quorum) = quorum.upgrade() else { return };
         tracing::warn!(broker = %node, "nothing listens where the broker was: it has gone");
-        if let Err(refusal) = quorum.fence_silent(Some(node)) {
+        if let Err(refusal) = quorum.fence_exited(node, epoch) {
             tracing::error!(%refusal, "a broker that has gone cannot be fenced");
         }
     };
@@ -115,14 +115,14 @@ fn watch(broker: &Broker, other: &BrokerRegistration, verdict: Arc<Verdict>) -> 
 
 #[cfg(test)]
 mod tests {
-    use super::{SeededRng, Uuid, Verdict, incarnation, listens_before_it_registers};
+    use super::{SeededRng, Uuid, Verdict, incarnation, listens_before_unfencing};
 
     #[test]
     fn our_incarnations_are_told_apart_from_random_ones() {
         let mut rng = SeededRng::new(1);
         for _ in 0..100 {
-            assert!(listens_before_it_registers(incarnation(&mut rng)));
-            assert!(!listens_before_it_registers(Uuid::random(&mut rng)));
+            assert!(listens_before_unfencing(incarnation(&mut rng)));
+            assert!(!listens_before_unfencing(Uuid::random(&mut rng)));
         }
     }
 

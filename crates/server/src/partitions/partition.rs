@@ -16,7 +16,7 @@ mod waiters;
 use arc_swap::ArcSwap;
 use base::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, TopicPartition};
 use config::{Durability, TopicConfig};
-use disks::{Commit, Committer, LogDirHandle, Room};
+use disks::{Commit, Committer, Flusher, LogDirHandle, Room};
 use metadata::MetadataImage;
 use parking_lot::{Mutex, MutexGuard};
 use protocol::messages::describe_producers_response::ProducerState;
@@ -59,13 +59,15 @@ pub(crate) struct Home {
     /// Which of the node's it is.
     pub(crate) dir: usize,
     pub(crate) committer: Arc<Committer>,
+    pub(crate) flusher: Arc<Flusher>,
     /// The room for producers on its disk.
     pub(crate) room: Arc<Room>,
 }
 
 impl Home {
     pub(crate) fn new(dir: usize, handle: &LogDirHandle) -> Home {
-        Home { dir, committer: Arc::clone(&handle.committer), room: Arc::clone(&handle.room) }
+        let LogDirHandle { committer, flusher, room, .. } = handle;
+        Home { dir, committer: Arc::clone(committer), flusher: Arc::clone(flusher), room: Arc::clone(room) }
     }
 }
 
@@ -121,6 +123,8 @@ struct State {
     wanted_start: Offset,
     /// Whether it is known what tiered storage holds of the log.
     knows_tiers: bool,
+    /// Whether this leader has found records without remote log metadata. Limits the error log to one line.
+    has_tier_gap: bool,
     /// The log is empty, and may have to begin after what tiered storage holds.
     awaits_tiers: bool,
     queued: Queued,
@@ -267,6 +271,7 @@ impl Partition {
             copied_to: None,
             wanted_start: Offset::ZERO,
             knows_tiers: false,
+            has_tier_gap: false,
             awaits_tiers: false,
             queued: Queued::No,
             deleted: false,
@@ -377,6 +382,14 @@ impl Partition {
         (state.replica.check_in_sync().is_err(), state.replica.lag())
     }
 
+    /// Checks that the ISR is large enough for a write with acks=all.
+    ///
+    /// # Errors
+    /// NOT_ENOUGH_REPLICAS.
+    pub(crate) fn check_min_isr(&self) -> Result<(), Refusal> {
+        self.lock().replica.check_in_sync()
+    }
+
     /// How many replicas have to be in sync for acks=all.
     pub(crate) fn in_sync_min(&self) -> usize {
         usize::try_from(self.config.load().min_insync_replicas).unwrap_or(1)
@@ -418,6 +431,10 @@ impl Partition {
             return self.fail(&error);
         }
         let moved = state.replica.reconfigure(config.durability == Durability::Fsync, config.min_insync_replicas);
+        if config.tiers.is_some() && !self.is_tiered() {
+            // After a crash, a tiered log trusts its checkpointed start offset, even below its first segment.
+            drop(self.home.load().flusher.want_log_starts());
+        }
         self.config.store(config);
         state.log.reconfigure(log);
         let woken = if moved { state.woken() } else { Vec::new() };

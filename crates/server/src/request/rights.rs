@@ -3,7 +3,7 @@
 //!
 //! The cluster's ACLs come with the metadata. A change of them is answered once this node follows it.
 
-use crate::request::audit::Audit;
+use crate::request::audit::{Audit, Decision};
 use crate::request::caller::{Caller, Identity};
 use arc_swap::ArcSwap;
 use authorizer::{Acl, Action, Authorizer, Operation, Resource, ResourceType, SuperUsers, Verdict};
@@ -59,6 +59,27 @@ impl Rights {
     /// Whether this may be done.
     pub(crate) fn allow(&self, action: &Action<'_>) -> bool {
         self.authorizer.as_ref().is_none_or(|kept| kept.current.load().decide(action).is_allowed)
+    }
+
+    /// Authorizes work that the broker does for a user outside of a request, and records it in the audit log as `api`.
+    pub(crate) fn authorize_deferred(&self, api: &str, action: &Action<'_>) -> bool {
+        let Some(kept) = &self.authorizer else { return true };
+        let current = kept.current.load();
+        let Verdict { is_allowed, because } = current.decide(action);
+        let Action { principal, host, operation, resource } = *action;
+        let (client_id, listener, because) = ("", "", &because);
+        self.audit.tell_of(&Decision {
+            principal,
+            host,
+            client_id,
+            listener,
+            api,
+            operation,
+            resource,
+            is_allowed,
+            because,
+        });
+        is_allowed
     }
 
     fn may_know(&self, identity: &Identity, topic: &str) -> bool {

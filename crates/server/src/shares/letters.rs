@@ -3,21 +3,26 @@
 //!
 //! A letter may come twice when a leader goes before the share coordinator knows of it. One that its topic does not
 //! take is lost, as in Kafka; here the log and a metric say so.
+//!
+//! Each write is authorized as the user who configured the topic. If this broker leads the partition, it appends
+//! directly: a single node has no credentials to connect to itself.
 
 use super::Held;
 use super::persister;
 use crate::broker::{Broker, broker_config};
-use crate::partitions::partition::{Isolation, ReadRequest};
+use crate::partitions::partition::{Isolation, Partition, ReadRequest};
 use crate::replicas::address_of;
-use base::{ErrorCode, LeaderEpoch, Monotonic, Offset, Timestamp};
+use authorizer::{Action, Operation, Principal, Resource};
+use base::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, Timestamp};
 use config::NodeConfig;
+use controller::DeadLetterAuthor;
 use metadata::MetadataImage;
-use net::{Address, Outbound};
+use net::Outbound;
 use parking_lot::Mutex;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::ProduceResponse;
 use protocol::wire::{Decode, Reader, Records};
-use record::{BatchBuilder, BatchOptions, BatchView, Header, NewRecord};
+use record::{BatchBuilder, BatchOptions, BatchView, Header, NewRecord, Scratch};
 use share::DeadLetters;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,6 +34,8 @@ const TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a topic whose leader moves is tried, and how long after each other.
 const ATTEMPTS_MAX: u32 = 10;
 const PAUSE_MS: i64 = 1000;
+/// How often a local append is checked for its commit, ms.
+const COMMIT_CHECK_MS: i64 = 10;
 /// Letters that go in one request.
 const LETTERS_MAX: i64 = 500;
 /// Of a copied record, and of the batch that it is in.
@@ -49,6 +56,8 @@ struct Letter {
     dead: DeadLetters,
     attempts: u32,
     due: Monotonic,
+    /// The local append that is not committed yet.
+    appended: Option<(Arc<Partition>, Awaited)>,
 }
 
 /// Letters that are to be written.
@@ -62,7 +71,7 @@ impl Letters {
     /// Takes letters that are known to be dead.
     pub(super) fn add(&self, broker: &Broker, held: &Arc<Held>, dead: impl IntoIterator<Item = DeadLetters>) {
         let due = broker.clock.monotonic();
-        let letter = |dead: DeadLetters| Letter { held: Arc::clone(held), dead, attempts: 0, due };
+        let letter = |dead: DeadLetters| Letter { held: Arc::clone(held), dead, attempts: 0, due, appended: None };
         let letters: Vec<Letter> = dead.into_iter().flat_map(portions).map(letter).collect();
         if !letters.is_empty() {
             self.0.lock().extend(letters);
@@ -96,13 +105,19 @@ pub(super) fn refusal(config: &NodeConfig, image: &MetadataImage, topic: &str) -
     if image.topics().by_name(topic).is_none() {
         return Some("it does not exist".to_owned());
     }
+    if image.configs(2, topic).any(|(name, value)| name.ends_with(".schema.validation") && value.trim() == "true") {
+        return Some("it validates schemas, which dead letters need not match".to_owned());
+    }
     let allows = "errors.deadletterqueue.group.enable";
     let is_allowed = image.configs(2, topic).any(|(name, value)| name == allows && value.trim() == "true");
     (!is_allowed).then(|| format!("its config {allows} is not true"))
 }
 
 impl Letter {
-    fn write(self, broker: &Arc<Broker>) {
+    fn write(mut self, broker: &Arc<Broker>) {
+        if let Some((partition, awaited)) = self.appended.take() {
+            return self.await_commit(broker, partition, awaited);
+        }
         let image = broker.image();
         let Some(target) = broker.shares.settings(&image, &self.held.key.group).letters else {
             return self.give_up(broker, "the group has no topic for dead letters any more");
@@ -110,37 +125,93 @@ impl Letter {
         if let Some(why) = refusal(&broker.config, &image, &target.topic) {
             return self.give_up(broker, &format!("{} does not take dead letters: {why}", target.topic));
         }
-        let Some((index, address)) = self.place(broker, &image, &target.topic) else { return self.again(broker) };
-        let request = self.request(broker, &image, &target, index);
+        if let Err(why) = self.authorize(broker, &image, &target) {
+            return self.give_up(broker, &why);
+        }
+        let Some((index, leader)) = self.destination(&image, &target.topic) else { return self.again(broker) };
+        let batch = self.batch(broker, &image, &target);
+        if leader != broker.node_id {
+            return self.send(broker, leader, &target.topic, index, batch);
+        }
+        match append(broker, &target.topic, index, &batch) {
+            Ok((partition, Some(awaited))) => self.await_commit(broker, partition, awaited),
+            Ok((_, None)) => self.done(broker, true),
+            Err(refusal) => self.on_outcome(broker, refusal.code),
+        }
+    }
+
+    /// Checks that the user who configured the dead-letter topic may write to it, and may read what is copied.
+    fn authorize(&self, broker: &Broker, image: &MetadataImage, target: &Target) -> Result<(), String> {
+        let Some(author) = DeadLetterAuthor::of_group(image, &self.held.key.group) else { return Ok(()) };
+        let principal = Principal::parse(&author.principal).ok_or("the group's dead-letter author is no principal")?;
+        let copied = target.copies.then_some((Operation::Read, &*self.held.partition.tp.topic));
+        for (operation, topic) in [(Operation::Write, &*target.topic)].into_iter().chain(copied) {
+            let action = Action { principal, host: author.host, operation, resource: Resource::topic(topic) };
+            if !broker.rights.authorize_deferred("DeadLetterQueue", &action) {
+                return Err(format!(
+                    "{principal}, who configured them, is not authorized to {operation} topic {topic}"
+                ));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the partition of the dead-letter topic and its leader.
+    fn destination(&self, image: &MetadataImage, topic: &str) -> Option<(i32, NodeId)> {
+        let topic = image.topics().by_name(topic)?;
+        let index = self.held.key.partition.checked_rem(i32::try_from(topic.partition_count()).ok()?)?;
+        Some((index, topic.partition(index)?.leader))
+    }
+
+    fn send(self, broker: &Arc<Broker>, leader: NodeId, topic: &str, index: i32, batch: Vec<u8>) {
+        let Some(address) = address_of(broker, leader) else { return self.again(broker) };
+        let partition = PartitionProduceData { index, records: Records::Bytes(batch.into()), ..Default::default() };
+        let topic = TopicProduceData { name: topic.into(), partition_data: vec![partition], ..Default::default() };
+        let request = ProduceRequest { acks: -1, timeout_ms: 5_000, topic_data: vec![topic], ..Default::default() };
         let outbound = match Outbound::new(&request, VERSION, TIMEOUT) {
             Ok(outbound) => outbound,
             Err(error) => return self.give_up(broker, &error.to_string()),
         };
-        let (asked, topic) = (Arc::clone(broker), target.topic);
-        let answered = move |answer: Result<net::ResponseBody, net::PeerError>| {
-            let Ok(body) = answer else { return self.again(&asked) };
-            match outcome(&body) {
-                ErrorCode::None => self.done(&asked, true),
-                ErrorCode::NotLeaderOrFollower
-                | ErrorCode::UnknownTopicOrPartition
-                | ErrorCode::NotEnoughReplicas
-                | ErrorCode::NotEnoughReplicasAfterAppend
-                | ErrorCode::RequestTimedOut => self.again(&asked),
-                code => self.give_up(&asked, &format!("{topic} has refused them: {}", code.name())),
-            }
+        let sender = Arc::clone(broker);
+        let answered = move |response: Result<net::ResponseBody, net::PeerError>| match response {
+            Ok(body) => self.on_outcome(&sender, outcome(&body)),
+            Err(_) => self.again(&sender),
         };
         broker.lanes.shares.ask(&address, outbound, Box::new(answered));
     }
 
-    /// The partition that they go to, and where its leader is.
-    fn place(&self, broker: &Broker, image: &MetadataImage, topic: &str) -> Option<(i32, Address)> {
-        let topic = image.topics().by_name(topic)?;
-        let index = self.held.key.partition.checked_rem(i32::try_from(topic.partition_count()).ok()?)?;
-        let leader = topic.partition(index)?.leader;
-        Some((index, address_of(broker, leader)?))
+    fn await_commit(mut self, broker: &Arc<Broker>, partition: Arc<Partition>, awaited: Awaited) {
+        match partition.is_committed(awaited) {
+            Ok(true) => self.done(broker, true),
+            Ok(false) => {
+                self.appended = Some((partition, awaited));
+                self.schedule(broker, COMMIT_CHECK_MS);
+            }
+            Err(refusal) => self.on_outcome(broker, refusal.code),
+        }
     }
 
-    fn request(&self, broker: &Broker, image: &MetadataImage, target: &Target, index: i32) -> ProduceRequest<'static> {
+    fn on_outcome(self, broker: &Arc<Broker>, code: ErrorCode) {
+        let DeadLetters { first, last, .. } = self.dead;
+        match code {
+            ErrorCode::None => self.done(broker, true),
+            ErrorCode::NotLeaderOrFollower
+            | ErrorCode::UnknownTopicOrPartition
+            | ErrorCode::NotEnoughReplicas
+            | ErrorCode::NotEnoughReplicasAfterAppend
+            | ErrorCode::KafkaStorageError
+            | ErrorCode::RequestTimedOut => self.again(broker),
+            ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if first < last => {
+                let middle = first + (last - first) / 2;
+                let halves =
+                    [DeadLetters { last: middle, ..self.dead }, DeadLetters { first: middle + 1, ..self.dead }];
+                broker.shares.letters.add(broker, &self.held, halves);
+            }
+            code => self.give_up(broker, &format!("the dead-letter topic rejected them with {}", code.name())),
+        }
+    }
+
+    fn batch(&self, broker: &Broker, image: &MetadataImage, target: &Target) -> Vec<u8> {
         let (key, dead) = (&self.held.key, &self.dead);
         let mut copied = if target.copies { self.copied(broker) } else { BTreeMap::new() };
         let source = image.topics().by_id(key.topic).map_or_else(|| key.topic.to_string(), |of| of.name().to_string());
@@ -165,14 +236,7 @@ impl Letter {
             let timestamp = Timestamp(broker.clock.wall().0);
             batch.append(&NewRecord { timestamp, key: key.as_deref(), value: value.as_deref(), headers: &headers });
         }
-        let records = Records::Bytes(batch.build().into());
-        let partition = PartitionProduceData { index, records, ..PartitionProduceData::default() };
-        let topic = TopicProduceData {
-            name: target.topic.to_string().into(),
-            partition_data: vec![partition],
-            ..TopicProduceData::default()
-        };
-        ProduceRequest { acks: -1, timeout_ms: 5_000, topic_data: vec![topic], ..ProduceRequest::default() }
+        batch.build()
     }
 
     /// The keys and values that are still there.
@@ -229,7 +293,11 @@ impl Letter {
         if self.attempts >= ATTEMPTS_MAX {
             return self.give_up(broker, "the topic's leader cannot be reached");
         }
-        self.due = broker.clock.monotonic().plus_millis(PAUSE_MS);
+        self.schedule(broker, PAUSE_MS);
+    }
+
+    fn schedule(mut self, broker: &Broker, delay_ms: i64) {
+        self.due = broker.clock.monotonic().plus_millis(delay_ms);
         let due = self.due;
         broker.shares.letters.0.lock().push(self);
         broker.driver.wake_by(Some(due));
@@ -253,6 +321,22 @@ impl Letter {
         }
         broker.shares.forget_unread(broker, &self.held);
     }
+}
+
+/// Validates a batch and appends it to a partition that this broker leads. Returns what remains to be committed.
+fn append(
+    broker: &Broker,
+    topic: &str,
+    index: i32,
+    batch: &[u8],
+) -> Result<(Arc<Partition>, Option<Awaited>), Refusal> {
+    let partition = broker.partition_by_name(topic, index)?;
+    let policy = partition.produce_policy(broker.clock.wall());
+    let mut scratch = Scratch::default();
+    let batch = record::validate(batch, &policy, &mut scratch);
+    let batch = batch.map_err(|rejection| Refusal::new(rejection.code, rejection.message))?;
+    let written = partition.append_and_commit(&batch, policy.now)?;
+    Ok((partition, written.awaited))
 }
 
 fn outcome(body: &[u8]) -> ErrorCode {

@@ -169,10 +169,7 @@ impl Tiers {
         let Wanted { partition, offset, bytes_max, at_least_one, isolation } = wanted;
         self.wait_for(key).await?;
         let copies = self.copies(key, &partition, offset);
-        let Some(first) = copies.first() else {
-            let why = format!("tiered storage has no copy of the record at offset {offset}");
-            return Err(Refusal::new(ErrorCode::KafkaStorageError, why));
-        };
+        let first = copies.first().ok_or_else(|| no_metadata(offset))?;
         let records = self.reader.read(first, offset, bytes_max, at_least_one).await;
         let records = records.map_err(|fault| refusal(&fault))?;
         let aborted = match isolation {
@@ -216,7 +213,9 @@ impl Tiers {
         let start = partition.log_start_offset();
         let (_, local_start) = partition.lineage();
         let record_bytes_max = partition.decompressed_bytes_max();
-        for copied in self.copies(key, partition, start) {
+        let copies = self.copies(key, partition, start);
+        let covered_to = copies.last().map_or(start, |last| last.segment.end());
+        for copied in copies {
             if copied.segment.first >= local_start {
                 break;
             }
@@ -229,8 +228,13 @@ impl Tiers {
                 return Ok(Some(FoundOffset { timestamp, offset, epoch }));
             }
         }
-        Ok(None)
+        if covered_to < local_start { Err(no_metadata(covered_to)) } else { Ok(None) }
     }
+}
+
+fn no_metadata(offset: Offset) -> Refusal {
+    let why = format!("the remote log metadata lists no segment for offset {offset}; see the broker's log");
+    Refusal::new(ErrorCode::KafkaStorageError, why)
 }
 
 fn busy(why: &'static str) -> Refusal {

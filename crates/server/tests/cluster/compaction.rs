@@ -71,6 +71,21 @@ async fn i15_a_compacted_topic_keeps_the_last_record_of_each_key_and_its_size() 
     assert_eq!(folded(&client, "t").await, expected);
 }
 
+/// The cleaner used to wait for a sync that only `durability=fsync` makes.
+#[tokio::test]
+async fn a_topic_with_page_cache_durability_is_compacted() {
+    let configs = [
+        ("log.cleaner.backoff.ms", "20"),
+        ("log.durability", "pagecache"),
+        ("log.flush.offset.checkpoint.interval.ms", "3600000"),
+    ];
+    let cluster = Cluster::start_with("compacts-pagecache", 1, 1, &configs);
+    let client = client(&cluster).await;
+    make(&client, "t").await;
+    fill(&client, "t", 6).await;
+    until("the log is compacted", async || cluster.log_bytes(1, "t-0") <= 3 * SEGMENT_BYTES).await;
+}
+
 /// Kafka's own offsets are a compacted topic, too: without that each load of a coordinator takes longer than the last.
 #[tokio::test]
 async fn the_log_of_committed_offsets_does_not_grow() {

@@ -3,8 +3,10 @@
 use base::{Clock, Monotonic, NodeId, Timestamp, Uuid};
 use client::{Admin, Client, ClientOptions, PartitionRecords};
 use config::{NodeConfig, Properties};
+use metadata::MetadataVersion;
 use record::control::{Voter, VoterEndpoint, Voters};
 use server::{Environment, Node};
+use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
@@ -13,6 +15,18 @@ use std::time::Duration;
 use storage::{MetaProperties, RealDisk};
 use testing::{ReservedPort, Scratch};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+
+/// Configs that let a single node create its internal topics.
+pub(crate) const SINGLE_NODE: [(&str, &str); 8] = [
+    ("offsets.topic.replication.factor", "1"),
+    ("offsets.topic.num.partitions", "1"),
+    ("transaction.state.log.replication.factor", "1"),
+    ("transaction.state.log.min.isr", "1"),
+    ("transaction.state.log.num.partitions", "1"),
+    ("share.coordinator.state.topic.replication.factor", "1"),
+    ("share.coordinator.state.topic.min.isr", "1"),
+    ("share.coordinator.state.topic.num.partitions", "1"),
+];
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// How long something may take on a machine that is very busy.
@@ -24,7 +38,7 @@ struct Member {
     folder: Scratch,
     for_clients: ReservedPort,
     for_controllers: ReservedPort,
-    /// Listened on only where `inter.broker.listener.name` is set.
+    /// The port of the inter-broker listener or of the second listener, if there is one.
     for_brokers: ReservedPort,
     starts: u64,
 }
@@ -38,6 +52,8 @@ pub(crate) enum Quorum {
     Founded,
     /// Node 1 is a controller alone, and the others are brokers alone.
     Apart,
+    /// A single node without a controller listener.
+    Standalone,
 }
 
 /// A real clock whose date may be ahead.
@@ -61,6 +77,18 @@ pub(crate) struct Cluster {
     configs: Vec<(&'static str, &'static str)>,
     /// Milliseconds that the date of all nodes is ahead by.
     ahead: Arc<AtomicI64>,
+    /// The feature levels that the nodes are formatted with.
+    features: Features,
+    /// The name of a second listener for clients, if the nodes have one.
+    second_listener: Option<&'static str>,
+}
+
+/// Feature levels by name.
+pub(crate) type Features = BTreeMap<&'static str, i16>;
+
+/// Returns the feature levels of a new cluster at `version`.
+pub(crate) fn features_of(version: MetadataVersion) -> Features {
+    version.first_features().chain([(metadata::METADATA_VERSION, version.level())]).collect()
 }
 
 impl Cluster {
@@ -79,18 +107,29 @@ impl Cluster {
     }
 
     pub(crate) fn of(name: &str, nodes: i32, quorum: Quorum, configs: &[(&'static str, &'static str)]) -> Cluster {
+        let mut cluster = Self::format(name, nodes, quorum, configs, features_of(MetadataVersion::LATEST));
+        (1..=nodes).for_each(|id| cluster.run(id));
+        cluster
+    }
+
+    /// Formats the nodes without starting them.
+    pub(crate) fn format(
+        name: &str,
+        nodes: i32,
+        quorum: Quorum,
+        configs: &[(&'static str, &'static str)],
+        features: Features,
+    ) -> Cluster {
         let member = |id: i32| {
             let folder = Scratch::within(Path::new(env!("CARGO_TARGET_TMPDIR")), &format!("{name}-{id}"));
             let (for_clients, for_controllers) = (ReservedPort::new(), ReservedPort::new());
             let for_brokers = ReservedPort::new();
             let member = Member { node: None, folder, for_clients, for_controllers, for_brokers, starts: 0 };
-            member.format(id, directory(id), quorum);
+            member.format(id, directory(id), quorum, &features);
             member
         };
         let members = (1..=nodes).map(member).collect();
-        let mut cluster = Cluster { members, quorum, configs: configs.to_vec(), ahead: Arc::default() };
-        (1..=nodes).for_each(|id| cluster.run(id));
-        cluster
+        Cluster { members, quorum, configs: configs.to_vec(), ahead: Arc::default(), features, second_listener: None }
     }
 
     /// Gives more configs to the nodes that start from now on.
@@ -98,13 +137,18 @@ impl Cluster {
         self.configs.extend(configs);
     }
 
+    /// Gives a second listener to the nodes that start from now on.
+    pub(crate) fn add_listener(&mut self, name: &'static str) {
+        self.second_listener = Some(name);
+    }
+
     /// Replaces the disk of a node that does not run by an empty one.
     pub(crate) fn replace_disk(&mut self, id: i32) {
-        let quorum = self.quorum;
+        let (quorum, features) = (self.quorum, self.features.clone());
         let member = self.member(id);
         std::fs::remove_dir_all(&*member.folder).expect("the folder goes");
         std::fs::create_dir(&*member.folder).expect("a folder");
-        member.format(id, Uuid(directory(id).0 + 1_000), quorum);
+        member.format(id, Uuid(directory(id).0 + 1_000), quorum, &features);
     }
 
     /// Gives a controller that does not run another port, and returns it.
@@ -147,10 +191,12 @@ impl Cluster {
         let (roles, mut listeners) = match self.quorum {
             Quorum::Static(count) if usize::try_from(id).is_ok_and(|id| id <= count) => both,
             Quorum::Founded => both,
+            Quorum::Standalone => ("broker,controller", format!("PLAINTEXT://{clients}")),
             Quorum::Apart if id == 1 => ("controller", format!("CONTROLLER://{controllers}")),
             Quorum::Static(_) | Quorum::Apart => ("broker", format!("PLAINTEXT://{clients}")),
         };
-        if let Some((_, name)) = self.configs.iter().find(|(key, _)| *key == "inter.broker.listener.name") {
+        let inter_broker = self.configs.iter().find(|(key, _)| *key == "inter.broker.listener.name");
+        if let Some(name) = inter_broker.map(|(_, name)| *name).or(self.second_listener) {
             listeners = format!("{listeners},{name}://{}", member.for_brokers.address());
         }
         let mut properties = Properties::default();
@@ -159,7 +205,7 @@ impl Cluster {
             ("node.id", id.to_string()),
             self.where_the_quorum_is(),
             ("listeners", listeners),
-            ("controller.listener.names", "CONTROLLER".to_owned()),
+            ("controller.listener.names", if self.quorum == Quorum::Standalone { "" } else { "CONTROLLER" }.to_owned()),
             ("log.dirs", member.folder.display().to_string()),
             ("group.initial.rebalance.delay.ms", "0".to_owned()),
         ] {
@@ -178,6 +224,7 @@ impl Cluster {
         match self.quorum {
             Quorum::Static(count) => ("controller.quorum.voters", voters(count)),
             Quorum::Apart => ("controller.quorum.voters", voters(1)),
+            Quorum::Standalone => ("controller.quorum.voters", String::new()),
             Quorum::Founded => {
                 let all: Vec<String> = addresses.clone().map(|address| address.to_string()).collect();
                 ("controller.quorum.bootstrap.servers", all.join(","))
@@ -329,7 +376,7 @@ fn directory(id: i32) -> Uuid {
 impl Member {
     /// Writes the files that `storage format` writes: `--standalone` on the founder of a quorum that others may join,
     /// `--no-initial-controllers` on those.
-    fn format(&self, node_id: i32, directory_id: Uuid, quorum: Quorum) {
+    fn format(&self, node_id: i32, directory_id: Uuid, quorum: Quorum, features: &Features) {
         let address = self.for_controllers.address();
         let endpoint =
             VoterEndpoint { name: "CONTROLLER".into(), host: address.ip().to_string(), port: address.port() };
@@ -340,10 +387,12 @@ impl Member {
             kraft_version_min: 0,
             kraft_version_max: 1,
         };
-        let is_founder = quorum == Quorum::Founded && node_id == 1;
+        let is_founder = matches!(quorum, Quorum::Founded | Quorum::Standalone) && node_id == 1;
         let voters = is_founder.then(|| Voters { voters: vec![founder] });
         let now = Timestamp(1_790_000_000_000);
-        let levels = quorum::first_levels(metadata::MetadataVersion::LATEST);
+        let mut levels: Vec<_> = features.iter().filter(|(_, level)| **level > 0).collect();
+        levels.sort_by_key(|(name, _)| **name != metadata::METADATA_VERSION);
+        let levels: Vec<_> = levels.into_iter().map(|(name, level)| quorum::feature_level(name, *level)).collect();
         let written = quorum::write_bootstrap(&RealDisk::new(), &self.folder, now, &levels, voters.as_ref());
         written.expect("the bootstrap snapshot");
         let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id, directory_id: Some(directory_id) };

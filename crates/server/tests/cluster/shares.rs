@@ -11,20 +11,20 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 /// Groups read from the start, which is not the default.
-async fn from_the_start(client: &Client, group: &str) {
+pub(super) async fn from_the_start(client: &Client, group: &str) {
     let changes = BTreeMap::from([("share.auto.offset.reset".to_owned(), Some("earliest".to_owned()))]);
     let resource = ConfigResource::Group(group.to_owned());
     Admin::new(client.clone()).alter_configs(&resource, &changes).await.expect("the config is there");
 }
 
-fn member(client: &Client, group: &str) -> ShareConsumer {
+pub(super) fn member(client: &Client, group: &str) -> ShareConsumer {
     let options = ShareOptions { group: group.to_owned(), topics: vec!["t".to_owned()], ..ShareOptions::default() };
     ShareConsumer::new(client.clone(), options)
 }
 
 /// Takes records until there are so many: their values, each with how often it was delivered. Every third is released,
 /// the others are accepted.
-async fn take(member: &mut ShareConsumer, count: usize, releases: bool) -> Vec<(u32, i16)> {
+pub(super) async fn take(member: &mut ShareConsumer, count: usize, releases: bool) -> Vec<(u32, i16)> {
     let mut taken = Vec::new();
     while taken.len() < count {
         let polled = tokio::time::timeout(PATIENCE, member.poll()).await.expect("in time").expect("it can be read");

@@ -547,3 +547,55 @@ async fn records_that_fail_become_dead_letters_and_leave_no_trace() {
     }
     assert_eq!(letters, ["panic", "large"]);
 }
+
+/// An aborted transaction moves the read position past the committed offset. Purging up to the position made the next
+/// start fail with OFFSET_OUT_OF_RANGE.
+#[tokio::test]
+async fn a_repartition_topic_is_purged_only_up_to_the_committed_offset() {
+    let (cluster, client) = begin("streams-purge", "counts-of-words").await;
+    let state = Scratch::new("streams-state");
+    let options = Options { purge_interval: Duration::ZERO, ..options(&cluster, &state) };
+    let app = || App::new("words", count_words(usize::MAX), options.clone()).expect("a topology");
+    write(&client, 1).await;
+    let abort_and_purge = async {
+        counts(&client, "counts-of-words", WORDS.len()).await;
+        let topics = client.refresh_all().await.expect("the topics are listed");
+        let topic = topics.topics.keys().find(|name| name.ends_with("-repartition")).expect("a repartition topic");
+        let producer = super::transactions::producer(&client).await;
+        // Each round wakes the application, which then purges.
+        for _ in 0..20 {
+            producer.begin().expect("nothing is open");
+            for partition in 0..PARTITIONS {
+                let record = ToSend { partition: Some(partition), key: Some(b"to"), ..ToSend::default() };
+                producer.send(topic, &record).await.expect("it is buffered");
+            }
+            producer.flush().await.expect("it is appended");
+            producer.abort().await.expect("it is aborted");
+        }
+        let start = async || client.offset_range(topic, 0, Isolation::ReadCommitted).await.expect("the offsets").0;
+        until("the topic is purged", async || start().await > 0).await;
+    };
+    app().run_until(abort_and_purge).await.expect("a clean stop");
+    write(&client, 1).await;
+    let mut counted = BTreeMap::new();
+    let count = async { counted = counts(&client, "counts-of-words", 2 * WORDS.len()).await };
+    app().run_until(count).await.expect("it resumes at its committed offsets");
+    assert_eq!(counted, each_up_to(2));
+}
+
+#[tokio::test]
+async fn internal_topics_inherit_the_replication_factor_of_the_source() {
+    let cluster = Cluster::start_with("streams-replicas", 3, 3, &QUICK);
+    cluster.wait_ready().await;
+    let client = client(&cluster).await;
+    for topic in ["lines", "counts-of-words"] {
+        crate::make(&client, topic, PARTITIONS).await;
+    }
+    write(&client, 1).await;
+    let state = Scratch::new("streams-state");
+    let app = App::new("words", count_words(usize::MAX), options(&cluster, &state)).expect("a topology");
+    app.run_until(async { drop(counts(&client, "counts-of-words", WORDS.len()).await) }).await.expect("a clean stop");
+    let topics = client.refresh_all().await.expect("the topics are listed");
+    let internal = topics.topics.values().filter(|topic| topic.name.starts_with("words-"));
+    assert_eq!(internal.map(|topic| topic.partitions[0].replicas.len()).collect::<Vec<_>>(), [3, 3]);
+}

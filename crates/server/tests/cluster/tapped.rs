@@ -42,6 +42,7 @@ pub(crate) fn run_tapped(cluster: &mut Cluster, node: i32) -> Arc<Tapped> {
     let quorum = lane();
     let lanes = Lanes {
         quorum: Arc::clone(&quorum) as _,
+        heartbeats: lane(),
         controller: lane(),
         forwarded: lane(),
         replicas: lane(),

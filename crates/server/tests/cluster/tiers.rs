@@ -109,6 +109,37 @@ async fn i16_records_that_left_the_disk_are_read_from_tiered_storage() {
     until("the store is empty", async || objects(&store).is_empty()).await;
 }
 
+#[tokio::test]
+async fn a_topic_with_page_cache_durability_is_tiered() {
+    let store = Scratch::new("tiers-pagecache");
+    let configs = [configs(&store), vec![("log.flush.offset.checkpoint.interval.ms", "3600000")]].concat();
+    let cluster = Cluster::start_with("tiered-pagecache", 1, 1, &configs);
+    let client = client(&cluster).await;
+    make_tiered(&client, BTreeMap::from([(0, vec![1])]), &[("durability", "pagecache")]).await;
+    fill(&client, 0..4_000).await;
+    until("old segments leave the disk", async || offset(&client, EARLIEST_LOCAL).await > 2_000).await;
+    assert!(consume(&client, "t", 4_000).await == (0..4_000).collect::<Vec<u32>>());
+}
+
+/// The log start offset used to move past every record whose remote segment was not listed, and retention then
+/// deleted those segments.
+#[tokio::test]
+async fn missing_remote_log_metadata_does_not_move_the_log_start_offset() {
+    let store = Scratch::new("tiers-missing");
+    let mut cluster = Cluster::start_with("tiered-missing", 1, 1, &configs(&store));
+    let first = client(&cluster).await;
+    make_tiered(&first, BTreeMap::from([(0, vec![1])]), &[]).await;
+    fill(&first, 0..4_000).await;
+    until("old segments leave the disk", async || offset(&first, EARLIEST_LOCAL).await > 2_000).await;
+    cluster.stop(1).await;
+    (0..3).for_each(|partition| cluster.lose(1, &format!("__remote_log_metadata-{partition}")));
+    cluster.run(1);
+    let second = client(&cluster).await;
+    fill(&second, 4_000..7_000).await;
+    until("new segments are uploaded", async || offset(&second, EARLIEST_LOCAL).await > 5_000).await;
+    assert_eq!(offset(&second, EARLIEST).await, 0);
+}
+
 /// Apache Kafka 4.4 deletes all copies then: their epochs are older than those of the empty log.
 #[tokio::test]
 async fn r46_a_log_that_was_lost_goes_on_after_tiered_storage() {

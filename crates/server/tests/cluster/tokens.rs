@@ -250,3 +250,15 @@ async fn s38_tokens_are_made_and_seen_under_the_rights_that_kafka_asks_for() {
         assert_eq!(code, ErrorCode::DelegationTokenOwnerMismatch.code());
     }
 }
+
+/// Any user can create tokens, and every node keeps them in memory.
+#[tokio::test]
+async fn the_size_of_a_token_is_limited() {
+    let cluster = Cluster::start_with("token-size", 1, 1, LOGIN);
+    let alice = options(security("SASL_PLAINTEXT", "PLAIN", "alice", "alice-secret"));
+    let admin = client::Admin::new(Client::connect(&cluster.bootstrap(), alice).await.expect("she logs in"));
+    let renewers = |count: usize| (0..count).map(|number| format!("renewer-{number}")).collect::<Vec<_>>();
+    admin.create_token(None, &renewers(20), None).await.expect("a token with some renewers");
+    let rejected = admin.create_token(None, &renewers(10_000), None).await.expect_err("too many renewers");
+    assert_eq!(rejected.code(), Some(ErrorCode::PolicyViolation));
+}

@@ -13,14 +13,14 @@ use std::time::Duration;
 
 const PARTITIONS: i32 = 3;
 
-async fn producer(client: &Client) -> Producer {
+pub(super) async fn producer(client: &Client) -> Producer {
     let transactional = Transactional { id: "mover".to_owned(), timeout: Duration::from_secs(60) };
     let options = ProducerOptions { transactional: Some(transactional), ..ProducerOptions::default() };
     Producer::new(client.clone(), options).await.expect("a producer")
 }
 
 /// Writes a value to every partition in one transaction, with the group's offset.
-async fn write(producer: &Producer, value: u32, commits: bool) {
+pub(super) async fn write(producer: &Producer, value: u32, commits: bool) {
     producer.begin().expect("nothing is open");
     let text = value.to_string();
     for partition in 0..PARTITIONS {

@@ -28,6 +28,10 @@ pub(crate) const WANTED: &[(&str, &str)] = &[
     ),
     ("AlterConfigs.resource-twice", STUMBLES),
     ("CreateTopics.config-padded", "a value is kept without the blanks around it, which mean nothing"),
+    (
+        "CreateTopics.name-internal",
+        "a coordinator's topic is always compacted, because retention would delete live state",
+    ),
     ("DescribeConfigs.broker-whole.broker.heartbeat.interval.ms", SOONER),
     ("DescribeConfigs.broker-whole.broker.session.timeout.ms", SOONER),
     ("DescribeConfigs.broker-whole.allow.everyone.if.no.acl.found", AUTHORIZER),
@@ -47,6 +51,7 @@ pub(crate) const WANTED: &[(&str, &str)] = &[
     ("GetTelemetrySubscriptions.*", "clients are asked for sums, as Prometheus wants them, and not for what was added"),
     ("IncrementalAlterConfigs.broker-unknown", TYPOS),
     ("IncrementalAlterConfigs.operation-*", STUMBLES),
+    ("IncrementalAlterConfigs.values.broker.config.providers", "config providers are read at startup only"),
     ("IncrementalAlterConfigs.values.broker.log.cleaner.*", CLEANERS),
     ("IncrementalAlterConfigs.values.broker.log.local.retention.ms", NOT_YET),
     ("IncrementalAlterConfigs.values.broker.log.remote.copy.lag.ms", NOT_YET),

@@ -146,6 +146,7 @@ fn start(disk: &FaultyMemDisk, leader: &Arc<Leader>, clock: &Arc<ManualClock>) -
     let lanes = Lanes {
         quorum: lane(),
         controller: lane(),
+        heartbeats: lane(),
         forwarded: lane(),
         replicas: lane(),
         transactions: lane(),

@@ -361,6 +361,7 @@ async fn a_partition_that_is_decided_while_all_log_dirs_are_offline_waits_for_on
     driven.create("t", 2);
     assert_eq!(driven.produce("t", 2, -1), [STORAGE_ERROR; 2]);
     let begun = driven.begin_create("x", 2);
+    driven.node.take_quorum_turn();
     driven.commit();
     drop((begun, driven));
     drop(start_seeded(&disk, &["/d1"], 6));

@@ -241,11 +241,11 @@ impl SharePartition {
     /// Records have reached the dead letters, or never will: the group is done with them.
     pub fn buried(&mut self, letters: &DeadLetters) -> Option<Write> {
         let mut batches = Vec::new();
-        for (first, run) in self.runs.range_mut(letters.first..=letters.last) {
+        for (first, run) in self.within(letters.first, letters.last) {
             if run.state == State::Is(Outcome::Archiving) {
                 run.state = State::Is(Outcome::Archived);
                 let state = Outcome::Archived.code();
-                batches.push(StateBatch { first: *first, last: run.last, state, count: run.count });
+                batches.push(StateBatch { first, last: run.last, state, count: run.count });
             }
         }
         if batches.is_empty() {

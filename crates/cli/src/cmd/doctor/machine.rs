@@ -17,7 +17,8 @@ pub(super) fn look(config: Option<&Path>) -> Result<Vec<Finding>, Failure> {
     let mut findings: Vec<Finding> = limit.and_then(descriptors).into_iter().collect();
     let Some(path) = config else { return Ok(findings) };
     let about = path.display().to_string();
-    match NodeConfig::from_properties(&load_properties(path)?) {
+    let resolved = net::resolve_placeholders(&load_properties(path)?).map_err(|error| vec![error.to_string()]);
+    match resolved.and_then(|properties| NodeConfig::from_properties(&properties)) {
         Err(errors) => {
             let cure = "a node does not start with it: mend the line";
             findings.extend(errors.into_iter().map(|error| Finding::error(&about, error, cure)));

@@ -1,6 +1,7 @@
 //! ApiVersions (KIP-35, KIP-511, KIP-584, KIP-1242): what this listener serves, and which features the cluster has
 //! finalized.
 
+use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
 use crate::broker::Broker;
 use crate::request::answer::ReplyTo;
 use crate::request::caller::Caller;
@@ -69,13 +70,16 @@ fn is_software_name(text: &str) -> bool {
 
 fn response(broker: &Broker, caller: &Caller) -> ApiVersionsResponse<'static> {
     let served = ApiKey::ALL.iter().filter(|key| crate::api::is_served_on(**key, caller.is_on_controller_listener()));
-    let api_keys = served.filter_map(|&key| {
+    let image = broker.image();
+    // librdkafka logs a line whenever it finds these APIs. Kafka advertises them only with a metrics plugin (KIP-714).
+    let has_subscription = image.config_resources(CLIENT_METRICS).next().is_some();
+    let is_telemetry = |key: &ApiKey| matches!(key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry);
+    let api_keys = served.filter(|key| has_subscription || !is_telemetry(key)).filter_map(|&key| {
         let versions = crate::api::served_versions(key)?;
         // librdkafka before 2.12 takes the absence of Produce 0 for a broker older than 0.8 (KAFKA-18659).
         let min_version = if key == ApiKey::Produce { 0 } else { *versions.start() };
         Some(ApiVersion { api_key: key.code(), min_version, max_version: *versions.end(), ..ApiVersion::default() })
     });
-    let image = broker.image();
     // A client before version 4 takes a minimum of 0 for an error, so such features are left out of its answer
     // (KIP-584).
     let supported = metadata::SUPPORTED_FEATURES.iter().filter(|feature| caller.version() >= 4 || feature.min > 0);

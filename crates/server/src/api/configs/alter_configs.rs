@@ -7,7 +7,7 @@ use crate::api::ask_controller_for_rest;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use crate::request::changes;
-use authorizer::Operation;
+use authorizer::{Operation, Resource};
 use base::Refusal;
 use net::Reply;
 use protocol::messages::alter_configs_request::AlterConfigsRequest;
@@ -26,6 +26,7 @@ pub(crate) fn handle_legacy(broker: &Arc<Broker>, caller: &Caller, request: Alte
     request.resources.retain(|asked| {
         let values = || asked.configs.iter().filter_map(|config| Some((&*config.name, config.value.as_deref()?)));
         let refusal = denied_by(caller, asked.resource_type, &asked.resource_name)
+            .or_else(|| check_dead_letter_topic(caller, asked.resource_type, values()).err())
             .or_else(|| connections::check(broker, (asked.resource_type, &asked.resource_name), &mut values()).err());
         let is_allowed = refusal.is_none();
         denied.extend(refusal.map(|refusal| alter_configs_response::AlterConfigsResourceResponse {
@@ -47,6 +48,17 @@ fn denied_by(caller: &Caller, kind: i8, name: &str) -> Option<Refusal> {
     caller.check(Operation::AlterConfigs, with_rights(kind, name)).err()
 }
 
+/// Checks that the caller may write to the dead-letter topic that it sets for a group.
+fn check_dead_letter_topic<'a>(
+    caller: &Caller,
+    kind: i8,
+    set: impl Iterator<Item = (&'a str, &'a str)>,
+) -> Result<(), Refusal> {
+    let topics = set.filter(|(name, _)| kind == resource::GROUP && *name == controller::DEAD_LETTER_TOPIC);
+    let mut topics = topics.map(|(_, topic)| topic.trim()).filter(|topic| !topic.is_empty());
+    topics.try_for_each(|topic| caller.check(Operation::Write, Resource::topic(topic)))
+}
+
 pub(crate) fn handle_incremental(
     broker: &Arc<Broker>,
     caller: &Caller,
@@ -57,7 +69,10 @@ pub(crate) fn handle_incremental(
     // Clients find an answer by its resource, not by its place.
     let mut answers = Vec::new();
     request.resources.retain(|asked| {
+        let set = asked.configs.iter().filter(|config| config.config_operation == connections::SET);
+        let set = set.filter_map(|config| Some((&*config.name, config.value.as_deref()?)));
         let refusal = denied_by(caller, asked.resource_type, &asked.resource_name)
+            .or_else(|| check_dead_letter_topic(caller, asked.resource_type, set).err())
             .or_else(|| connections::check_changes(broker, asked).err());
         let is_allowed = refusal.is_none();
         answers.extend(refusal.map(|refusal| answer(asked, Some(refusal))));

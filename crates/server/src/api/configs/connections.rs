@@ -15,7 +15,7 @@ const CORDONED: &str = "cordoned.log.dirs";
 const ALL_DIRS: &str = "*";
 
 /// Operations of IncrementalAlterConfigs.
-const SET: i8 = 0;
+pub(super) const SET: i8 = 0;
 const DELETE: i8 = 1;
 const APPEND: i8 = 2;
 

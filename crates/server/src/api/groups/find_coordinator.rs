@@ -34,7 +34,7 @@ type Found = Result<NodeEndpoint, Refusal>;
 
 /// A kind of coordinator that this cluster has.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Kind {
+pub(crate) enum Kind {
     Groups,
     Transactions,
     Shares,
@@ -169,15 +169,15 @@ fn find(
         .collect()
 }
 
-/// Makes the share coordinator's topic, if there is none.
+/// Creates the internal topic of a coordinator, unless it exists.
 ///
 /// # Errors
-/// Why it cannot be made.
-pub(crate) async fn make_share_topic(broker: &Arc<Broker>, caller: &Caller) -> Result<(), Refusal> {
-    if broker.image().topics().by_name(Kind::Shares.topic()).is_some() {
+/// Returns the controller's error if the topic cannot be created.
+pub(crate) async fn ensure_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Result<(), Refusal> {
+    if broker.image().topics().by_name(kind.topic()).is_some() {
         return Ok(());
     }
-    create_topic(broker, Kind::Shares, caller).await
+    create_topic(broker, kind, caller).await
 }
 
 /// Makes the topic with the partitions and replicas that the configs say, compacted, as Kafka does.

@@ -181,7 +181,7 @@ fn want_start(
 ) -> Result<(Arc<Partition>, Offset), Refusal> {
     caller.check(Operation::Delete, Resource::topic(topic))?;
     let partition = broker.partition_by_name(topic, index)?;
-    if broker.is_internal(topic) {
+    if broker.is_internal(topic) || topic == tiers::METADATA_TOPIC {
         return Err(Refusal::new(
             ErrorCode::InvalidTopicException,
             format!("records of internal topic {topic} cannot be deleted"),

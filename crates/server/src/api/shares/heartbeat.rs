@@ -2,7 +2,7 @@
 //! member gets them.
 
 use super::{check_member, share_protocol};
-use crate::api::groups::find_coordinator::make_share_topic;
+use crate::api::groups::find_coordinator::{Kind, ensure_topic};
 use crate::api::groups::{ask_group_for_good, mismatch};
 use crate::broker::Broker;
 use crate::coordinators::GroupCoordinator;
@@ -82,7 +82,7 @@ pub(super) async fn begin(
     state_epoch: i32,
 ) -> Vec<(share::sessions::Place, Result<(), Refusal>)> {
     let places = topics.into_iter().flat_map(|(topic, starts)| starts.into_iter().map(move |start| (topic, start)));
-    let made = make_share_topic(broker, of_node).await;
+    let made = ensure_topic(broker, Kind::Shares, of_node).await;
     let mut said = Vec::new();
     for (topic, (partition, start)) in places {
         let key = Key { group: Arc::clone(group), topic, partition };

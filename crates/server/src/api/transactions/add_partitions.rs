@@ -2,6 +2,7 @@
 //! version 4 it is brokers that ask, for several transactions at once (KIP-890).
 
 use super::{FENCED_SINCE, ask, check_id, understood};
+use crate::api::groups::find_coordinator::{Kind, ensure_topic};
 use crate::broker::Broker;
 use crate::coordinators::{GroupCoordinator, Hosted};
 use crate::request::caller::Caller;
@@ -140,24 +141,29 @@ fn by_topic<'a>(
 
 /// AddOffsetsToTxn: the offsets of a group are in a partition, too.
 pub(crate) fn handle_offsets(broker: &Arc<Broker>, caller: &Caller, request: &AddOffsetsToTxnRequest<'_>) -> Reply {
-    let index = check_id(&request.transactional_id)
+    let allowed = check_id(&request.transactional_id)
         .and_then(|()| caller.check(Operation::Write, Resource::transactional_id(&request.transactional_id)))
-        .and_then(|()| caller.check(Operation::Read, Resource::group(&request.group_id)))
-        .and_then(|()| GroupCoordinator::shard_of(&broker.image(), &request.group_id));
-    let index = match index {
-        Ok(index) => index,
-        Err(refusal) => return caller.refuse(request, &refusal),
-    };
-    let add = Add {
-        id: (&*request.transactional_id).into(),
-        producer: (ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch)),
-        partitions: vec![(Groups::TOPIC.into(), index)],
-        verifies: false,
-        client_version: 0,
-    };
+        .and_then(|()| caller.check(Operation::Read, Resource::group(&request.group_id)));
+    if let Err(refusal) = allowed {
+        return caller.refuse(request, &refusal);
+    }
+    let (id, group) = ((&*request.transactional_id).into(), request.group_id.to_string());
+    let producer = (ProducerId(request.producer_id), ProducerEpoch(request.producer_epoch));
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
-        let code = outcome(&broker, None, &add).await.first().copied().unwrap_or(ErrorCode::None);
+        // Producers send this request before they look for the group coordinator, which would create its topic.
+        let created = ensure_topic(&broker, Kind::Groups, &caller).await;
+        let code = match created.and_then(|()| GroupCoordinator::shard_of(&broker.image(), &group)) {
+            Ok(index) => {
+                let partitions = vec![(Groups::TOPIC.into(), index)];
+                let add = Add { id, producer, partitions, verifies: false, client_version: 0 };
+                outcome(&broker, None, &add).await.first().copied().unwrap_or(ErrorCode::None)
+            }
+            Err(error) => {
+                tracing::warn!(%error, topic = Groups::TOPIC, "failed to create the offsets topic");
+                ErrorCode::CoordinatorNotAvailable
+            }
+        };
         let response = match understood(code, caller.version(), FENCED_SINCE) {
             ErrorCode::None => AddOffsetsToTxnResponse::default(),
             code => AddOffsetsToTxnResponse::refusing(&Refusal::new(code, "the group's offsets are not added")),

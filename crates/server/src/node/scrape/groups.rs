@@ -58,15 +58,16 @@ fn of_groups(broker: &Broker, groups: &[(Arc<str>, Reading)], out: &mut Expositi
 
 /// The sums by group and topic. A sum of lags is only told when each of them is known.
 fn of_topics(places: &[Place], now: Timestamp, out: &mut Exposition) {
-    let mut sums: BTreeMap<(&str, &str), (Sum, i64)> = BTreeMap::new();
+    let mut sums: BTreeMap<(&str, &str), (Sum, f64)> = BTreeMap::new();
     for place in places {
         let (sum, offsets) = sums.entry((&place.group, &place.topic)).or_default();
         sum.add(&place.count, now);
-        *offsets += committed(place).unwrap_or(0);
+        // Clients can commit any offset, so an integer sum could overflow.
+        *offsets += committed(place).unwrap_or(0) as f64;
     }
-    type Value = fn(&(Sum, i64)) -> Option<f64>;
+    type Value = fn(&(Sum, f64)) -> Option<f64>;
     let known: Value = |(sum, _)| sum.measure.records.filter(|_| sum.unreachable == 0).map(|records| records as f64);
-    let offsets: Value = |(_, offsets)| Some(*offsets as f64);
+    let offsets: Value = |(_, offsets)| Some(*offsets);
     let rows: [(&str, Value); 8] = [
         ("kafka_consumergroup_lag_sum", known),
         ("kafka_consumergroup_current_offset_sum", offsets),

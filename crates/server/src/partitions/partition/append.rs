@@ -127,6 +127,15 @@ impl Partition {
         self.append_for_producer(batch, acks, Asks::Caller, new, now)
     }
 
+    /// As [`Partition::append_produced`] with acks=all, and requests the commit itself.
+    pub(crate) fn append_and_commit(
+        self: &Arc<Self>,
+        batch: &ValidBatch<'_>,
+        now: Timestamp,
+    ) -> Result<Written, Refusal> {
+        self.append_for_producer(batch, -1, Asks::Append, None, now)
+    }
+
     /// As [`Partition::append_produced`] with acks=1, of a batch that more are about to follow. When it
     /// [`Written::is_buffered`], it must not be confirmed before [`Partition::write_out`].
     pub(crate) fn append_followed(

@@ -6,27 +6,46 @@ use std::sync::atomic::Ordering;
 use storage::{CleanedSegment, CleaningPlan, Deletion, Dirt, DiskError, ReadError};
 
 impl State {
-    /// Nothing from here on may be cleaned: records that readers may not see, and bytes that are not on disk.
-    pub(super) fn cleaning_bound(&self) -> Offset {
-        self.last_stable_offset().min(self.replica.durable_end())
+    /// Returns the offset below which the log is on disk. With `durability=pagecache` only flushes advance it.
+    fn synced_end(&self) -> Offset {
+        self.replica.durable_end().max(self.log.recovery_point())
+    }
+
+    fn has_unsynced_closed_segment(&self) -> bool {
+        !self.replica.is_fsync() && self.synced_end() < self.log.active_segment_base()
     }
 }
 
 impl Partition {
+    /// Returns the offset below which segments may be compacted or uploaded: their records are stable and on disk.
+    ///
+    /// If a closed segment is not on disk yet, requests a flush so that a later call includes it.
+    pub(super) fn cleaning_bound(&self, state: &State) -> Offset {
+        if state.has_unsynced_closed_segment() {
+            self.home.load().flusher.want_closed_segments();
+        }
+        state.last_stable_offset().min(state.synced_end())
+    }
+
+    /// Returns whether compaction or tiered storage is waiting for a flush of this log.
+    pub(crate) fn awaits_flush(&self) -> bool {
+        (self.config.load().compact || self.is_tiered()) && self.lock().has_unsynced_closed_segment()
+    }
+
     /// How much there is to compact, if it is worth while.
     pub(crate) fn dirt(&self, now: Timestamp) -> Option<Dirt> {
         if !self.config.load().compact || self.is_uncleanable() {
             return None;
         }
         let mut state = self.lock();
-        let bound = state.cleaning_bound();
+        let bound = self.cleaning_bound(&state);
         if state.deleted { None } else { state.log.dirt(now, bound).ok().flatten() }
     }
 
     /// The plan of a cleaning, when there is something to clean.
     pub(crate) fn plan_cleaning(&self, now: Timestamp) -> Result<Option<CleaningPlan>, ReadError> {
         let mut state = self.lock();
-        let bound = state.cleaning_bound();
+        let bound = self.cleaning_bound(&state);
         if state.deleted { Ok(None) } else { state.log.plan_cleaning(now, bound) }
     }
 

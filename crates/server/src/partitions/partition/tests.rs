@@ -30,7 +30,12 @@ pub(crate) fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index:
     };
     let log = Log::create(Arc::new(disk.clone()), options).unwrap();
     let replica = Replica::new(NodeId(1), true, Offset::ZERO, Offset::ZERO);
-    let home = Arc::new(Home { dir: 0, committer: Arc::clone(committer), room: Arc::new(Room::new(0)) });
+    let home = Arc::new(Home {
+        dir: 0,
+        committer: Arc::clone(committer),
+        flusher: Arc::default(),
+        room: Arc::new(Room::new(0)),
+    });
     let partition = Partition::new(TopicPartition::new("t", index), home, log, replica, topic, Arc::default());
     let partition = Arc::new(partition);
     elect(&partition, 1, 0, (1, 1));

@@ -49,7 +49,7 @@ impl Partition {
         }
         // A copy is for good, and so has to be all that it holds: no open transaction, and nothing that a crash may
         // take.
-        let bound = state.cleaning_bound();
+        let bound = self.cleaning_bound(&state);
         let segments = state.log.closed_segments(bound)?.into_iter().map(|one| LocalSegment {
             first: one.first,
             last: one.last,
@@ -80,13 +80,24 @@ impl Partition {
         if state.deleted { Ok(None) } else { state.log.segment_files(first) }
     }
 
-    /// Tells the log what tiered storage holds of it: only that may retention drop here.
-    pub(crate) fn on_tiers(&self, remote: &RemoteLog) {
+    /// Updates the log with the remote segments that exist. Local retention deletes only what they cover.
+    ///
+    /// The log start offset follows recorded deletions, which a former leader may have made. It never skips records
+    /// whose metadata is only missing: reads of those fail until the metadata is restored or the records are deleted.
+    pub(crate) fn on_tiers(&self, remote: &RemoteLog, deleted_end: Offset) {
         let mut state = self.lock();
         let (start, local, lineage) = (state.log.log_start(), state.log.local_start(), state.lineage());
-        let from = remote.covered_from(start, local, &lineage);
-        if from > start {
-            tracing::error!(partition = %self.tp, %start, %from, "tiered storage lacks records that the log should have: it starts later");
+        let readable = remote.covered_from(start, local, &lineage);
+        let from = readable.min(deleted_end).max(start);
+        // A follower may not have learned the leader's log start offset yet.
+        let has_gap = from < readable && state.replica.leads();
+        if !std::mem::replace(&mut state.has_tier_gap, has_gap) && has_gap {
+            tracing::error!(
+                partition = %self.tp, %from, to = %readable,
+                "remote log metadata is missing for this offset range, so it cannot be read. Restore {}, or delete \
+                 the range with DeleteRecords",
+                tiers::METADATA_TOPIC
+            );
         }
         let to = remote.covered_to(local, &lineage);
         state.log.set_tiered(from, to);

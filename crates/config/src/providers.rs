@@ -1,0 +1,272 @@
+//! Config providers (KIP-297, KIP-421): placeholders of the form `${provider:[path:]key}` in a properties file.
+//!
+//! Supports Kafka's `EnvVarConfigProvider` (KIP-887), `FileConfigProvider` and `DirectoryConfigProvider` (KIP-632),
+//! with their `allowlist.pattern` and `allowed.paths` (KIP-993) parameters. Kafka leaves a placeholder that it cannot
+//! resolve as literal text, which can then become a password. Here that is an error.
+
+use crate::listener_configs::row_behind_prefix;
+use crate::{Kind, Properties, node_row, words};
+use regex::Regex;
+use std::collections::BTreeMap;
+use std::fmt;
+use std::io;
+use std::path::{Path, PathBuf};
+
+/// The config that lists the providers. Their own configs have it as a prefix.
+const PROVIDERS: &str = "config.providers";
+const PACKAGE: &str = "org.apache.kafka.common.config.provider.";
+
+/// Access to the environment variables and files that providers read.
+pub trait ProviderSources {
+    /// Returns the value of an environment variable, or `None` if it is not set.
+    fn variable(&self, name: &str) -> Option<String>;
+
+    /// Returns the content of a text file.
+    ///
+    /// # Errors
+    /// Returns the I/O error if the file cannot be read.
+    fn read(&self, path: &Path) -> io::Result<String>;
+}
+
+/// A provider that is misconfigured, or a placeholder without a value. The message never contains a resolved value.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct ProviderError {
+    config: String,
+    reason: String,
+}
+
+impl fmt::Display for ProviderError {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.config, self.reason)
+    }
+}
+
+impl std::error::Error for ProviderError {}
+
+enum Provider {
+    Env { allowlist: Option<Regex> },
+    File(AllowedPaths),
+    Directory(AllowedPaths),
+}
+
+/// The files and directories that a provider may read. Empty allows all.
+struct AllowedPaths(Vec<PathBuf>);
+
+/// Returns `properties` with every placeholder replaced by its value.
+///
+/// # Errors
+/// Returns an error if `config.providers` names an unsupported provider, or a placeholder cannot be resolved.
+pub fn resolve_placeholders(
+    properties: &Properties,
+    sources: &dyn ProviderSources,
+) -> Result<Properties, ProviderError> {
+    let providers = providers(properties)?;
+    let mut resolved = properties.clone();
+    for (key, value) in properties.iter().filter(|(key, _)| !is_provider_config(key)) {
+        let (mut text, mut rest) = (String::new(), value);
+        while let Some((before, inner, after)) = next_placeholder(rest) {
+            text.push_str(before);
+            match inner.split_once(':') {
+                Some((name, location)) => {
+                    let unknown = || format!("provider `{name}` is not listed in {PROVIDERS}");
+                    let found = providers.get(name).ok_or_else(unknown).and_then(|one| one.get(location, sources));
+                    text.push_str(&found.map_err(|why| error(key, format!("cannot resolve `${{{inner}}}`: {why}")))?);
+                }
+                None => text.push_str(&rest[before.len()..rest.len() - after.len()]),
+            }
+            rest = after;
+        }
+        text.push_str(rest);
+        check_resolved(key, &text)?;
+        resolved.set(key, text);
+    }
+    Ok(resolved)
+}
+
+/// Checks that a config value contains no placeholder.
+///
+/// In a password, the shell form `${NAME}` also counts. Elsewhere it can be a group reference in a regular expression.
+///
+/// # Errors
+/// Returns an error that names the config, but not its value.
+pub fn check_resolved(key: &str, value: &str) -> Result<(), ProviderError> {
+    let row = node_row(key).or_else(|| row_behind_prefix(key));
+    let is_secret = row.is_some_and(|row| row.kind == Kind::Password) || key.contains("secret");
+    let mut rest = value;
+    while let Some((_, inner, after)) = next_placeholder(rest) {
+        if is_secret || inner.contains(':') {
+            let reason = format!(
+                "the value contains an unresolved placeholder. Placeholders work only in properties files, in the form \
+                 ${{provider:[path:]key}} with a provider from {PROVIDERS}"
+            );
+            return Err(error(key, reason));
+        }
+        rest = after;
+    }
+    Ok(())
+}
+
+/// Returns whether `key` lists or configures providers.
+pub(crate) fn is_provider_config(key: &str) -> bool {
+    key.strip_prefix(PROVIDERS).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
+}
+
+/// Splits `text` at its first `${...}` into the text before, between and after the braces.
+fn next_placeholder(text: &str) -> Option<(&str, &str, &str)> {
+    let (before, rest) = text.split_once("${")?;
+    let (inner, after) = rest.split_once('}')?;
+    Some((before, inner, after))
+}
+
+fn error(config: &str, reason: String) -> ProviderError {
+    ProviderError { config: config.to_owned(), reason }
+}
+
+fn providers(properties: &Properties) -> Result<BTreeMap<&str, Provider>, ProviderError> {
+    let (mut providers, mut used) = (BTreeMap::new(), vec![PROVIDERS.to_owned()]);
+    for name in words(properties.get(PROVIDERS).unwrap_or_default()) {
+        let mut setting = |suffix: &str| {
+            let key = format!("{PROVIDERS}.{name}.{suffix}");
+            used.push(key.clone());
+            (properties.get(&key).map(str::trim), key)
+        };
+        let (class, class_key) = setting("class");
+        let provider = match class.and_then(|class| class.strip_prefix(PACKAGE)) {
+            Some("EnvVarConfigProvider") => {
+                let (pattern, key) = setting("param.allowlist.pattern");
+                let allowlist = pattern.map(|pattern| Regex::new(&format!("^(?:{pattern})$"))).transpose();
+                Provider::Env { allowlist: allowlist.map_err(|why| error(&key, why.to_string()))? }
+            }
+            Some("FileConfigProvider") => Provider::File(AllowedPaths::parse(setting("param.allowed.paths"))?),
+            Some("DirectoryConfigProvider") => {
+                Provider::Directory(AllowedPaths::parse(setting("param.allowed.paths"))?)
+            }
+            _ => {
+                let reason = format!(
+                    "must be {PACKAGE}EnvVarConfigProvider, FileConfigProvider or DirectoryConfigProvider. Other \
+                     providers are Java plugins, which Thalweg cannot load"
+                );
+                return Err(error(&class_key, reason));
+            }
+        };
+        providers.insert(name, provider);
+    }
+    match properties.iter().find(|(key, _)| is_provider_config(key) && !used.iter().any(|known| known == key)) {
+        Some((key, _)) => Err(error(key, format!("not a setting of any provider in {PROVIDERS}"))),
+        None => Ok(providers),
+    }
+}
+
+impl Provider {
+    /// Returns the value for `location`, which is `[path:]key`, or the reason why there is none.
+    fn get(&self, location: &str, sources: &dyn ProviderSources) -> Result<String, String> {
+        let (path, key) = location.split_once(':').unwrap_or(("", location));
+        match self {
+            Provider::Env { .. } if !path.is_empty() => Err("an environment variable has no path".to_owned()),
+            Provider::Env { allowlist: Some(allowlist) } if !allowlist.is_match(key) => {
+                Err("the variable does not match allowlist.pattern".to_owned())
+            }
+            Provider::Env { .. } => sources.variable(key).ok_or_else(|| "the variable is not set".to_owned()),
+            Provider::File(_) | Provider::Directory(_) if path.is_empty() => Err("the path is missing".to_owned()),
+            Provider::File(allowed) => {
+                let file = Properties::parse(&allowed.read(Path::new(path), sources)?);
+                file.get(key).map(str::to_owned).ok_or_else(|| "the file has no such key".to_owned())
+            }
+            Provider::Directory(_) if key.contains('/') => Err("the key must be a file name".to_owned()),
+            Provider::Directory(allowed) => allowed.read(&Path::new(path).join(key), sources),
+        }
+    }
+}
+
+impl AllowedPaths {
+    fn parse((list, key): (Option<&str>, String)) -> Result<AllowedPaths, ProviderError> {
+        let paths: Vec<PathBuf> = words(list.unwrap_or_default()).map(PathBuf::from).collect();
+        match paths.iter().find(|path| !path.is_absolute()) {
+            Some(path) => Err(error(&key, format!("{} is not an absolute path", path.display()))),
+            None => Ok(AllowedPaths(paths)),
+        }
+    }
+
+    fn read(&self, path: &Path, sources: &dyn ProviderSources) -> Result<String, String> {
+        let goes_up = path.components().any(|component| component == std::path::Component::ParentDir);
+        if !self.0.is_empty() && (goes_up || !self.0.iter().any(|allowed| path.starts_with(allowed))) {
+            return Err("the path is not in allowed.paths".to_owned());
+        }
+        sources.read(path).map_err(|error| format!("failed to read {}: {error}", path.display()))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Path, Properties, ProviderSources, io, resolve_placeholders};
+    use crate::NodeConfig;
+
+    const ALL: &str = "config.providers=env,file,dir\n\
+        config.providers.env.class=org.apache.kafka.common.config.provider.EnvVarConfigProvider\n\
+        config.providers.file.class=org.apache.kafka.common.config.provider.FileConfigProvider\n\
+        config.providers.dir.class=org.apache.kafka.common.config.provider.DirectoryConfigProvider\n";
+
+    struct Fixed;
+
+    impl ProviderSources for Fixed {
+        fn variable(&self, name: &str) -> Option<String> {
+            (name == "PASSWORD").then(|| "from-env".to_owned())
+        }
+
+        fn read(&self, path: &Path) -> io::Result<String> {
+            match path.to_str() {
+                Some("/secrets/all.properties") => Ok("password=from-file\n".to_owned()),
+                Some("/secrets/password") => Ok("from-directory".to_owned()),
+                _ => Err(io::ErrorKind::NotFound.into()),
+            }
+        }
+    }
+
+    fn resolve(providers: &str, key: &str, value: &str) -> Result<String, String> {
+        let properties = Properties::parse(&format!("{providers}\n{key}={value}"));
+        let resolved = resolve_placeholders(&properties, &Fixed).map_err(|error| error.to_string())?;
+        Ok(resolved.get(key).expect("the key is kept").to_owned())
+    }
+
+    #[test]
+    fn kafkas_three_providers_resolve_placeholders() {
+        let value = "a ${env:PASSWORD} ${file:/secrets/all.properties:password} ${dir:/secrets:password} z";
+        assert_eq!(resolve(ALL, "sasl.jaas.config", value).as_deref(), Ok("a from-env from-file from-directory z"));
+        let rule = "RULE:^CN=(?<name>.*)$/${name}/";
+        assert_eq!(resolve(ALL, "ssl.principal.mapping.rules", rule).as_deref(), Ok(rule));
+    }
+
+    #[test]
+    fn a_placeholder_without_a_value_is_an_error() {
+        let only_x = format!("{ALL}config.providers.env.param.allowlist.pattern=PASS");
+        let only_etc = format!("{ALL}config.providers.dir.param.allowed.paths=/etc");
+        let misspelled = format!("{ALL}config.providers.dir.param.allowed.path=/etc");
+        for (providers, value, expected) in [
+            ("", "${env:PASSWORD}", "provider `env` is not listed"),
+            (ALL, "${env:OTHER}", "the variable is not set"),
+            (ALL, "${file:/secrets/all.properties:other}", "no such key"),
+            (ALL, "${dir:/secrets:other}", "failed to read /secrets/other"),
+            (ALL, "${dir:/:secrets/password}", "must be a file name"),
+            (ALL, "${PASSWORD}", "unresolved placeholder"),
+            (&only_x, "${env:PASSWORD}", "allowlist.pattern"),
+            (&only_etc, "${dir:/secrets:password}", "allowed.paths"),
+            (&only_etc, "${dir:/etc/../secrets:password}", "allowed.paths"),
+            (&misspelled, "plain", "not a setting of any provider"),
+            ("config.providers=vault\nconfig.providers.vault.class=com.example.Vault", "plain", "cannot load"),
+        ] {
+            let error = resolve(providers, "ssl.keystore.password", value).expect_err(value);
+            assert!(error.contains(expected), "{value}: {error}");
+        }
+    }
+
+    #[test]
+    fn a_node_never_takes_a_placeholder_as_a_value() {
+        let node = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\n";
+        let config = NodeConfig::from_properties(&Properties::parse(node)).expect("a valid config").config;
+        let (key, value) = ("listener.name.plaintext.plain.sasl.jaas.config", "M required user_a=\"${env:A}\";");
+        let in_file = NodeConfig::from_properties(&Properties::parse(&format!("{node}{key}={value}"))).err();
+        for errors in [in_file, config.with_dynamic([(key, value)].into_iter()).err()] {
+            assert!(errors.expect("it is rejected")[0].contains("unresolved placeholder"));
+        }
+    }
+}

@@ -1,0 +1,51 @@
+//! Records who configured the dead-letter topic of a share group (KIP-1191).
+//!
+//! Brokers write dead letters long after the request that asked for them. They authorize each write as that user, who
+//! could otherwise use the broker to write to any dead-letter topic and to copy records of any topic.
+
+use crate::{Asked, Controller};
+use metadata::MetadataImage;
+use std::collections::BTreeMap;
+use std::net::IpAddr;
+
+/// The group config that names the dead-letter topic.
+pub const DEAD_LETTER_TOPIC: &str = "errors.deadletterqueue.topic.name";
+/// The prefix of the group configs for dead letters.
+pub(crate) const PREFIX: &str = "errors.deadletterqueue.";
+/// The group config that stores the author as `principal@host`. Clients can neither set nor describe it.
+pub(crate) const AUTHOR: &str = "thalweg.deadletterqueue.author";
+const GROUP: i8 = 32;
+
+/// The user who last changed the dead-letter configs of a group.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct DeadLetterAuthor {
+    /// The principal, such as `User:alice`.
+    pub principal: String,
+    /// The address that the user connected from.
+    pub host: IpAddr,
+}
+
+impl DeadLetterAuthor {
+    /// Returns the author for a group, or `None` if it was configured without an authorizer or by Apache Kafka.
+    #[must_use]
+    pub fn of_group(image: &MetadataImage, group: &str) -> Option<DeadLetterAuthor> {
+        let (_, stored) = image.configs(GROUP, group).find(|(key, _)| *key == AUTHOR)?;
+        let (principal, host) = stored.rsplit_once('@')?;
+        Some(DeadLetterAuthor { principal: principal.to_owned(), host: host.parse().ok()? })
+    }
+
+    pub(crate) fn of_request(asked: &Asked<'_>) -> Option<DeadLetterAuthor> {
+        Some(DeadLetterAuthor { principal: asked.by.to_owned(), host: asked.host? })
+    }
+}
+
+impl Controller {
+    /// Sets or removes the author in a group's configs, after a request has changed its dead-letter configs.
+    pub(crate) fn set_author(&self, configs: &mut BTreeMap<String, String>, author: Option<&DeadLetterAuthor>) {
+        let has_authorizer = self.settings.node_configs.get("authorizer.class.name").is_some_and(|set| !set.is_empty());
+        match author.filter(|_| has_authorizer && configs.contains_key(DEAD_LETTER_TOPIC)) {
+            Some(author) => configs.insert(AUTHOR.to_owned(), format!("{}@{}", author.principal, author.host)),
+            None => configs.remove(AUTHOR),
+        };
+    }
+}

@@ -1,0 +1,90 @@
+//! Protects the topics in which brokers and services store their state from admin changes that would lose it.
+//!
+//! Apache Kafka accepts all of these changes. Adding partitions moves keys to partitions that do not have their state,
+//! and retention or a wrong cleanup policy deletes state that is still in use.
+
+use base::{ErrorCode, Refusal};
+use std::collections::BTreeMap;
+
+type Configs = BTreeMap<String, String>;
+
+const COMPACTED: &[(&str, &str)] = &[("cleanup.policy", "compact")];
+const RETAINED: &[(&str, &str)] = &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
+/// Configs that an internal topic may have only with this value.
+const FIXED_IF_SET: [(&str, &str); 2] = [("durability", "fsync"), ("remote.storage.enable", "false")];
+
+/// The rules for one internal topic.
+pub(crate) struct InternalTopic {
+    name: &'static str,
+    /// Configs that the topic must have.
+    required: &'static [(&'static str, &'static str)],
+    owner: Owner,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Owner {
+    /// The brokers, which spread keys over the partitions.
+    Brokers,
+    /// A service that needs exactly one partition. Deleting the topic resets the service.
+    Service,
+}
+
+const TOPICS: [InternalTopic; 6] = [
+    InternalTopic { name: "__consumer_offsets", required: COMPACTED, owner: Owner::Brokers },
+    InternalTopic { name: "__transaction_state", required: COMPACTED, owner: Owner::Brokers },
+    InternalTopic { name: "__share_group_state", required: RETAINED, owner: Owner::Brokers },
+    InternalTopic { name: "__remote_log_metadata", required: RETAINED, owner: Owner::Brokers },
+    InternalTopic { name: "_schemas", required: COMPACTED, owner: Owner::Service },
+    InternalTopic { name: "_thalweg_sql", required: COMPACTED, owner: Owner::Service },
+];
+
+impl InternalTopic {
+    /// Returns the rules for a topic, or `None` if it is an ordinary one.
+    pub(crate) fn named(name: &str) -> Option<&'static InternalTopic> {
+        TOPICS.iter().find(|topic| topic.name == name)
+    }
+
+    /// Adds the required configs that a new topic does not set, and checks the others.
+    pub(crate) fn complete(&self, configs: &mut Configs) -> Result<(), Refusal> {
+        for (key, value) in self.required {
+            configs.entry((*key).to_owned()).or_insert_with(|| (*value).to_owned());
+        }
+        self.check_configs(&Configs::new(), configs)
+    }
+
+    /// Checks the configs that differ between `before` and `after`. A topic created by Kafka may lack required ones.
+    pub(crate) fn check_configs(&self, before: &Configs, after: &Configs) -> Result<(), Refusal> {
+        let fixed = FIXED_IF_SET.iter().filter(|(key, _)| after.contains_key(*key));
+        let changed = self.required.iter().chain(fixed).filter(|(key, _)| before.get(*key) != after.get(*key));
+        for (key, value) in changed {
+            if !after.get(*key).is_some_and(|set| set.trim().eq_ignore_ascii_case(value)) {
+                let why = format!("Internal topic {} must have {key}={value}, or it could lose state.", self.name);
+                return Err(Refusal::new(ErrorCode::InvalidConfig, why));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the partition count that the topic must be created with, if it has to be a particular one.
+    pub(crate) fn partition_count(&self) -> Option<i32> {
+        (self.owner == Owner::Service).then_some(1)
+    }
+
+    /// Returns the error for a request that would give the topic another partition count.
+    pub(crate) fn partition_count_error(&self) -> Refusal {
+        let why = match self.owner {
+            Owner::Brokers => "cannot get more partitions: existing state would no longer be found",
+            Owner::Service => "must have exactly one partition",
+        };
+        Refusal::new(ErrorCode::InvalidPartitions, format!("Internal topic {} {why}.", self.name))
+    }
+
+    /// Rejects the deletion of a topic that the brokers depend on.
+    pub(crate) fn check_deletion(&self) -> Result<(), Refusal> {
+        if self.owner == Owner::Service {
+            return Ok(());
+        }
+        let why = format!("Internal topic {} cannot be deleted: the brokers store their state in it.", self.name);
+        Err(Refusal::new(ErrorCode::InvalidRequest, why))
+    }
+}

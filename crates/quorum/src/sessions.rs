@@ -1,0 +1,60 @@
+//! Broker sessions: records heartbeats and exited processes without the quorum's lock, and fences brokers.
+//!
+//! The controller takes these events in before each decision. So a heartbeat counts from its arrival, even if a slow
+//! disk delays the controller, or this node becomes the active controller only later.
+
+use crate::MetadataQuorum;
+use base::{BrokerEpoch, Monotonic, NodeId, Refusal};
+use controller::Controller;
+use parking_lot::Mutex;
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use std::collections::BTreeMap;
+
+/// The events that the controller has not seen yet: at most one of each kind per registered broker.
+#[derive(Default)]
+pub(crate) struct SessionEvents {
+    heartbeats: Mutex<BTreeMap<NodeId, (Monotonic, BrokerHeartbeatRequest)>>,
+    exited: Mutex<BTreeMap<NodeId, BrokerEpoch>>,
+}
+
+impl SessionEvents {
+    /// Records a heartbeat. The caller has checked that the broker is registered.
+    pub(crate) fn record_heartbeat(&self, now: Monotonic, request: &BrokerHeartbeatRequest) {
+        self.heartbeats.lock().insert(NodeId(request.broker_id), (now, request.clone()));
+    }
+
+    /// Extends the sessions of the brokers whose heartbeats were recorded.
+    pub(crate) fn apply_heartbeats(&self, controller: &mut Controller) {
+        let heartbeats = std::mem::take(&mut *self.heartbeats.lock());
+        heartbeats.values().for_each(|(received, request)| controller.extend_session(*received, request));
+    }
+}
+
+impl MetadataQuorum {
+    /// Fences a broker whose process has exited: at once, or in a later [`MetadataQuorum::fence_brokers`].
+    ///
+    /// # Errors
+    /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
+    pub fn fence_exited(&self, broker: NodeId, epoch: BrokerEpoch) -> Result<(), Refusal> {
+        self.sessions.exited.lock().insert(broker, epoch);
+        self.fence_brokers()
+    }
+
+    /// Fences the brokers whose session has expired or whose process has exited. Does not wait for the disk.
+    ///
+    /// # Errors
+    /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.
+    pub fn fence_brokers(&self) -> Result<(), Refusal> {
+        if !self.is_active() {
+            self.sessions.exited.lock().clear();
+            return Ok(());
+        }
+        // Read before the heartbeats are applied: one that arrives in between is not late.
+        let now = self.around.clock.monotonic();
+        let fence = |controller: &Controller| {
+            let exited = std::mem::take(&mut *self.sessions.exited.lock());
+            controller.fence_expired(now, self.node, &exited)
+        };
+        self.try_append(fence).map(drop)
+    }
+}

@@ -1,0 +1,120 @@
+//! The work of the heartbeat thread: this broker's registration and heartbeats, and on the active controller fencing
+//! and the other periodic tasks.
+//!
+//! Nothing here may block: no disk or network I/O, and no lock that another thread holds during I/O. A late tick gets
+//! a healthy broker fenced, or leaves a dead one in charge. Everything else belongs in [`super::background`].
+
+use super::errands::Errands;
+use super::interval::Interval;
+use super::lifecycle::{Lifecycle, Registration};
+use super::pending_listeners::PendingListeners;
+use super::watches::Watches;
+use crate::broker::Broker;
+use base::{ErrorCode, Monotonic, Refusal, Timestamp};
+use controller::{Controller, VersionedRecord};
+use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+/// How often the controller checks for leaderless partitions whose topic now allows unclean elections, ms.
+const UNCLEAN_ELECTION_INTERVAL_MS: i64 = 2_000;
+/// The timeout of an AssignReplicasToDirs request.
+const ASSIGN_TIMEOUT: Duration = Duration::from_secs(10);
+
+/// A periodic task of the active controller. Returns the records to append.
+type ControllerTask = fn(&Controller, Timestamp) -> Vec<VersionedRecord>;
+
+/// The state of the heartbeat thread.
+pub(super) struct Heartbeat {
+    broker: Arc<Broker>,
+    lifecycle: Lifecycle,
+    requests: Errands,
+    /// Has a second owner while AssignReplicasToDirs requests are in flight.
+    assigning: Arc<()>,
+    watches: Watches,
+    controller_tasks: [(Interval, ControllerTask); 4],
+}
+
+impl Heartbeat {
+    pub(super) fn new(broker: Arc<Broker>, registration: Registration, listeners: PendingListeners) -> Self {
+        let (now, config) = (broker.clock.monotonic(), &broker.config);
+        let every = |interval_ms| Interval::new(now, interval_ms);
+        let balance_ms = match config.value("auto.leader.rebalance.enable") {
+            Some("true") => config.number("leader.imbalance.check.interval.seconds").saturating_mul(1_000),
+            _ => 0,
+        };
+        Self {
+            controller_tasks: [
+                (every(config.number("metadata.max.idle.interval.ms")), |controller, _| vec![controller.no_op()]),
+                (every(balance_ms), |controller, _| controller.balance()),
+                (every(UNCLEAN_ELECTION_INTERVAL_MS), |controller, _| controller.elect_unclean()),
+                (every(config.number("delegation.token.expiry.check.interval.ms")), Controller::remove_old_tokens),
+            ],
+            lifecycle: Lifecycle::new(Arc::clone(&broker), registration, listeners),
+            requests: Errands::default(),
+            assigning: Arc::default(),
+            watches: Watches::default(),
+            broker,
+        }
+    }
+
+    /// Does the work that is due.
+    pub(super) fn tick(&mut self, now: Monotonic) {
+        // Before the heartbeat, which may report that the log dir of a new partition has failed.
+        self.assign_replicas();
+        self.requests.go_on();
+        self.lifecycle.step(now, &self.broker.offline_dirs(), &mut self.requests);
+        self.watches.look(&self.broker);
+        if let Err(error) = self.run_controller_tasks(now) {
+            tracing::error!(%error, "the controller failed to append to the metadata log");
+        }
+    }
+
+    fn run_controller_tasks(&mut self, now: Monotonic) -> Result<(), Refusal> {
+        let (quorum, wall) = (&self.broker.quorum, self.broker.clock.wall());
+        quorum.fence_brokers()?;
+        for (interval, task) in &mut self.controller_tasks {
+            if interval.is_due(now) && !quorum.try_append(|controller| task(controller, wall))? {
+                interval.retry(now);
+            }
+        }
+        Ok(())
+    }
+
+    /// Reports the log dirs of new replicas to the controller (KIP-858). A later start then does not re-create a
+    /// replica whose log dir is missing.
+    fn assign_replicas(&mut self) {
+        let epoch = self.broker.epoch.load(Ordering::Acquire);
+        // One request at a time, so that an older assignment cannot overtake a newer one.
+        if epoch < 0 || Arc::strong_count(&self.assigning) > 1 {
+            return;
+        }
+        let requests = self.broker.partitions.assignments.requests(self.broker.node_id, epoch);
+        if requests.is_empty() {
+            return;
+        }
+        let (broker, assigning) = (Arc::clone(&self.broker), Arc::clone(&self.assigning));
+        self.requests.add(async move {
+            for request in &requests {
+                send_assignments(&broker, request).await;
+            }
+            drop(assigning);
+        });
+    }
+}
+
+/// Sends one request. Assignments that the controller has not decided on are sent again at a later tick.
+async fn send_assignments(broker: &Broker, request: &AssignReplicasToDirsRequest) {
+    use ErrorCode::{BrokerIdNotRegistered, NotController, RequestTimedOut, StaleBrokerEpoch};
+    let code = match broker.controller.ask_wherever(0, request, ASSIGN_TIMEOUT).await {
+        Ok(response) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
+        Err(refusal) => refusal.code,
+    };
+    match code {
+        NotController | RequestTimedOut | StaleBrokerEpoch | BrokerIdNotRegistered => {}
+        // UNSUPPORTED_VERSION: this `metadata.version` does not record log dirs.
+        ErrorCode::None | ErrorCode::UnsupportedVersion => broker.partitions.assignments.settle(request),
+        _ => tracing::error!(?code, "the controller rejected the log dir assignments of replicas"),
+    }
+}

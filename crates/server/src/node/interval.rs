@@ -1,0 +1,29 @@
+//! A timer for periodic work that is driven by ticks.
+
+use base::Monotonic;
+
+/// Work that is due once per interval. An interval of 0 or less disables it.
+pub(super) struct Interval {
+    interval_ms: i64,
+    next: Monotonic,
+}
+
+impl Interval {
+    pub(super) fn new(now: Monotonic, interval_ms: i64) -> Self {
+        Self { interval_ms, next: now.plus_millis(interval_ms) }
+    }
+
+    /// Returns whether the work is due, and if so starts the next interval.
+    pub(super) fn is_due(&mut self, now: Monotonic) -> bool {
+        if self.interval_ms <= 0 || now < self.next {
+            return false;
+        }
+        self.next = now.plus_millis(self.interval_ms);
+        true
+    }
+
+    /// Makes the work due again at the next tick.
+    pub(super) fn retry(&mut self, now: Monotonic) {
+        self.next = now;
+    }
+}

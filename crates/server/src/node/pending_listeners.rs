@@ -1,0 +1,53 @@
+//! Opens the listeners for clients when the broker is ready for them.
+//!
+//! A starting broker refuses connections, as Kafka does. Some clients take a connection that is accepted and then
+//! closed for a TLS mismatch, and do not retry. The listeners open in two steps:
+//!
+//! 1. They listen just before the heartbeat that can unfence the broker, because the controller takes a refused
+//!    connection to an unfenced broker as a sign that its process has exited.
+//! 2. They accept once the broker is unfenced.
+
+use super::StartError;
+use net::{Listener, Opener};
+use tokio::sync::watch;
+
+/// The listeners that are not open yet.
+#[derive(Default)]
+pub(super) struct PendingListeners {
+    /// Each with its name and address.
+    reserved: Vec<(String, String, Opener)>,
+    accepting: watch::Sender<bool>,
+}
+
+impl PendingListeners {
+    /// Adds a reserved listener.
+    pub(super) fn add(&mut self, name: &str, listener: &Listener) -> Result<(), StartError> {
+        let address = listener.local_addr().map_or_else(|_| String::new(), |address| address.to_string());
+        let opener = listener.opener().map_err(|source| bind_error(name, &address, source))?;
+        self.reserved.push((name.to_owned(), address, opener));
+        Ok(())
+    }
+
+    /// Returns a receiver that turns true when acceptors may run.
+    pub(super) fn accepting(&self) -> watch::Receiver<bool> {
+        self.accepting.subscribe()
+    }
+
+    /// Starts listening. Does nothing on later calls.
+    pub(super) fn listen(&mut self) -> Result<(), StartError> {
+        let mut reserved = self.reserved.drain(..);
+        reserved
+            .try_for_each(|(name, address, opener)| opener.listen().map_err(|error| bind_error(&name, &address, error)))
+    }
+
+    /// Starts listening if necessary, and accepting.
+    pub(super) fn accept(&mut self) -> Result<(), StartError> {
+        self.listen()?;
+        self.accepting.send_replace(true);
+        Ok(())
+    }
+}
+
+fn bind_error(listener: &str, address: &str, source: std::io::Error) -> StartError {
+    StartError::Bind { listener: listener.to_owned(), address: address.to_owned(), source }
+}

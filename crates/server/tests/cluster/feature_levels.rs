@@ -1,0 +1,132 @@
+//! Transactions, groups and share groups work at every feature level that a node accepts, and survive a restart.
+
+use super::nodes::{Cluster, Features, Quorum, SINGLE_NODE, features_of, values};
+use super::{shares, transactions};
+use crate::{PATIENCE, client, create, read};
+use base::ErrorCode;
+use client::{Admin, Client, GroupConsumer, GroupOptions, Isolation, NewTopic, Polled, ToSend};
+use metadata::{MetadataVersion, SHARE_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION};
+use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
+use std::collections::BTreeMap;
+
+async fn start(features: Features) -> (Cluster, Client) {
+    let mut cluster = Cluster::format("features", 1, Quorum::Static(1), &SINGLE_NODE, features);
+    cluster.run(1);
+    let client = client(&cluster).await;
+    let topic = NewTopic { name: "t".to_owned(), partitions: Some(3), ..NewTopic::default() };
+    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is created");
+    (cluster, client)
+}
+
+async fn restart(cluster: &mut Cluster) -> Client {
+    cluster.kill(1).await;
+    cluster.run(1);
+    client(cluster).await
+}
+
+/// Joins a classic group, reads `count` records of `t` and commits the positions.
+async fn consume_in_group(client: &Client, count: usize) -> Vec<u32> {
+    let options = GroupOptions { group: "classic".to_owned(), topics: vec!["t".to_owned()], ..GroupOptions::default() };
+    let (mut member, mut read, mut offsets) = (GroupConsumer::new(client.clone(), options), vec![], BTreeMap::new());
+    while read.len() < count {
+        let polled = tokio::time::timeout(PATIENCE, member.poll()).await.expect("in time").expect("it can be read");
+        let Polled::Records(polled) = polled else { continue };
+        for records in polled {
+            read.extend(values(&records));
+            offsets.insert(("t".to_owned(), records.partition), records.next_offset());
+        }
+    }
+    member.commit(&offsets).await.expect("the offsets are committed");
+    member.leave().await.expect("it leaves");
+    read.sort_unstable();
+    read
+}
+
+/// Joins a group with the consumer protocol (KIP-848) and returns the error code.
+async fn join_consumer_group(client: &Client) -> i16 {
+    let request = ConsumerGroupHeartbeatRequest {
+        group_id: "modern".into(),
+        member_id: "m".into(),
+        rebalance_timeout_ms: 60_000,
+        subscribed_topic_names: Some(vec!["t".into()]),
+        topic_partitions: Some(Vec::new()),
+        ..ConsumerGroupHeartbeatRequest::default()
+    };
+    let channel = client.any_channel().await.expect("a connection");
+    client.send(&channel, &request).await.expect("a response").decode().expect("it decodes").error_code
+}
+
+async fn exercise(features: Features) {
+    println!("{features:?}");
+    let level = |name: &str| features.get(name).copied().unwrap_or(0);
+    let (mut cluster, mut client) = start(features.clone()).await;
+    for round in [0, 10] {
+        let producer = transactions::producer(&client).await;
+        transactions::write(&producer, round, true).await;
+        transactions::write(&producer, round + 1, false).await;
+        assert_eq!(consume_in_group(&client, 6).await, [round, round, round, round + 1, round + 1, round + 1]);
+        let expected = if level(metadata::GROUP_VERSION) > 0 { ErrorCode::None } else { ErrorCode::UnsupportedVersion };
+        assert_eq!(join_consumer_group(&client).await, expected.code());
+        shares::from_the_start(&client, "workers").await;
+        let mut member = shares::member(&client, "workers");
+        if level(SHARE_VERSION) > 0 {
+            let mut taken = shares::take(&mut member, 6, false).await;
+            taken.sort_unstable();
+            taken.dedup();
+            assert_eq!(taken, [(round, 1), (round + 1, 1)]);
+            member.leave().await.expect("it leaves");
+        } else {
+            assert_eq!(member.poll().await.err().and_then(|error| error.code()), Some(ErrorCode::UnsupportedVersion));
+        }
+        client = restart(&mut cluster).await;
+    }
+    assert_eq!(read(&client, Isolation::ReadCommitted, "t", 2, 2).await, [0, 10]);
+    let offsets = Admin::new(client).group_offsets("movers", Isolation::ReadCommitted).await.expect("the offsets");
+    assert_eq!(offsets.values().map(|committed| committed.offset).collect::<Vec<_>>(), [11]);
+}
+
+#[tokio::test]
+async fn coordinators_work_at_every_metadata_version() {
+    for level in MetadataVersion::MINIMUM.level()..=MetadataVersion::LATEST.level() {
+        exercise(features_of(MetadataVersion::from_level(level).expect("a supported level"))).await;
+    }
+}
+
+#[tokio::test]
+async fn coordinators_work_at_every_lower_level_of_each_feature() {
+    let latest = features_of(MetadataVersion::LATEST);
+    let is_optional = |name: &str| name != metadata::METADATA_VERSION && name != metadata::KRAFT_VERSION;
+    for feature in SUPPORTED_FEATURES.iter().filter(|feature| is_optional(feature.name)) {
+        for level in feature.min..feature.max {
+            exercise(latest.clone().into_iter().chain([(feature.name, level)]).collect()).await;
+        }
+    }
+}
+
+/// The next producer aborts the open transaction. The record for that used to crash the node at every start.
+#[tokio::test]
+async fn transaction_version_can_change_while_a_transaction_is_open() {
+    for (from, to) in [(2, 0), (2, 1), (1, 0), (0, 2)] {
+        let features = features_of(MetadataVersion::LATEST).into_iter().chain([(TRANSACTION_VERSION, from)]);
+        let (mut cluster, client) = start(features.collect()).await;
+        create(&client, "abandoned", &[]).await.expect("the topic is created");
+        let producer = transactions::producer(&client).await;
+        let open = async |topic: &str, value: &[u8]| {
+            producer.begin().expect("nothing is open");
+            let record = ToSend { partition: Some(0), value: Some(value), ..ToSend::default() };
+            producer.send(topic, &record).await.expect("it is buffered");
+            producer.flush().await.expect("it is appended");
+        };
+        open("t", b"1").await;
+        let levels = BTreeMap::from([(TRANSACTION_VERSION.to_owned(), to)]);
+        Admin::new(client.clone()).update_features(&levels, to < from, false).await.expect("the level changes");
+        producer.commit().await.expect("the open transaction commits");
+        open("abandoned", b"2").await;
+        let client = restart(&mut cluster).await;
+        transactions::write(&transactions::producer(&client).await, 3, true).await;
+        let client = restart(&mut cluster).await;
+        assert_eq!(read(&client, Isolation::ReadCommitted, "t", 0, 2).await, [1, 3], "from {from} to {to}");
+        let stable = client.offset_range("abandoned", 0, Isolation::ReadCommitted).await.expect("the offsets");
+        assert_eq!(stable, (0, 2), "a record and its abort marker");
+    }
+}

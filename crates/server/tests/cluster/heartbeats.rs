@@ -1,0 +1,180 @@
+//! Heartbeats and fencing do not wait for disks or for an OAuth provider.
+
+use super::nodes::{Cluster, Quorum, features_of, until};
+use crate::{PATIENCE, begin, client, create, produce};
+use client::{Admin, Client, ToSend};
+use metadata::MetadataVersion;
+use parking_lot::{Condvar, Mutex};
+use std::io;
+use std::net::TcpListener;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+use storage::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk, Space};
+use tokio::time::Instant;
+
+/// How long the disks hang: more than three broker sessions.
+const HANG: Duration = Duration::from_secs(10);
+
+/// Blocks its callers while it is closed.
+#[derive(Debug, Default)]
+struct Gate {
+    is_closed: Mutex<bool>,
+    opened: Condvar,
+}
+
+/// Opens the gate when dropped, so that a failed test can still stop its nodes.
+struct Closed(Arc<Gate>);
+
+impl Gate {
+    fn close(self: &Arc<Self>) -> Closed {
+        *self.is_closed.lock() = true;
+        Closed(Arc::clone(self))
+    }
+
+    fn pass(&self) {
+        self.opened.wait_while(&mut self.is_closed.lock(), |is_closed| *is_closed);
+    }
+}
+
+impl Drop for Closed {
+    fn drop(&mut self) {
+        *self.0.is_closed.lock() = false;
+        self.0.opened.notify_all();
+    }
+}
+
+/// A disk on which every call hangs while `all` is closed. The query for free space also hangs while `space` is.
+#[derive(Debug, Default)]
+struct GatedDisk {
+    disk: RealDisk,
+    all: Arc<Gate>,
+    space: Arc<Gate>,
+}
+
+#[derive(Debug)]
+struct GatedFile(Arc<dyn DiskFile>, Arc<Gate>);
+
+impl DiskWrapper for GatedDisk {
+    fn target(&self) -> &dyn Disk {
+        self.all.pass();
+        &self.disk
+    }
+
+    fn open(&self, path: &Path, mode: OpenMode) -> io::Result<Arc<dyn DiskFile>> {
+        Ok(Arc::new(GatedFile(self.target().open(path, mode)?, Arc::clone(&self.all))))
+    }
+
+    fn space(&self, path: &Path) -> io::Result<Space> {
+        self.space.pass();
+        self.target().space(path)
+    }
+}
+
+impl DiskFileWrapper for GatedFile {
+    fn target(&self) -> &dyn DiskFile {
+        self.1.pass();
+        self.0.as_ref()
+    }
+}
+
+fn start(cluster: &mut Cluster, node: i32) -> Arc<GatedDisk> {
+    let disk = Arc::new(GatedDisk::default());
+    cluster.run_on(node, Arc::clone(&disk) as Arc<dyn Disk>);
+    disk
+}
+
+/// Returns the leader epochs of `t`. Each broker leads one partition, so fencing any of them raises an epoch.
+async fn leader_epochs(client: &Client) -> Vec<i32> {
+    let topic = Admin::new(client.clone()).describe_topic("t").await.expect("the topic is described");
+    topic.partitions.iter().map(|partition| partition.leader_epoch).collect()
+}
+
+/// Hangs the disks that `hangs` selects (by node and active controller) under load. No broker may be fenced.
+async fn no_broker_is_fenced(mut cluster: Cluster, hangs: impl Fn(i32, i32) -> bool) {
+    let disks: Vec<_> = (1..=3).map(|node| start(&mut cluster, node)).collect();
+    let (cluster, client, producer) = begin(cluster, 3).await;
+    produce(&producer, "t", 0..1).await;
+    let before = leader_epochs(&client).await;
+    let active = Admin::new(client.clone()).describe_quorum().await.expect("the quorum is described").leader_id;
+    let other = crate::client(&cluster).await;
+
+    let hanging = disks.iter().zip(1..).filter(|(_, node)| hangs(*node, active));
+    let closed: Vec<Closed> = hanging.map(|(disk, _)| disk.all.close()).collect();
+    let since = Instant::now();
+    for partition in 0..3 {
+        let record = ToSend { partition: Some(partition), value: Some(b"1"), ..ToSend::default() };
+        producer.send("t", &record).await.expect("it is buffered");
+    }
+    let hang = async {
+        until("the disks have hung long enough", async || since.elapsed() >= HANG).await;
+        drop(closed);
+    };
+    // The outcome of a change during an election is unknown. It only has to keep the controller busy.
+    let (_outcome, ()) = tokio::join!(create(&other, "meanwhile", &[]), hang);
+
+    tokio::time::timeout(PATIENCE, producer.flush()).await.expect("in time").expect("the records are acknowledged");
+    // Any fencing is decided before this change, and published before it.
+    create(&client, "after", &[]).await.expect("the controller works");
+    client.refresh_topic("after", true).await.expect("the change is published");
+    assert_eq!(leader_epochs(&client).await, before);
+}
+
+fn three_nodes(name: &str, voters: usize, configs: &[(&'static str, &'static str)]) -> Cluster {
+    Cluster::format(name, 3, Quorum::Static(voters), configs, features_of(MetadataVersion::LATEST))
+}
+
+#[tokio::test]
+async fn no_broker_is_fenced_while_every_disk_hangs() {
+    tokio::join!(
+        no_broker_is_fenced(three_nodes("hang-all-1", 1, &[]), |_, _| true),
+        no_broker_is_fenced(three_nodes("hang-all-3", 3, &[]), |_, _| true),
+    );
+}
+
+#[tokio::test]
+async fn no_broker_is_fenced_while_the_disks_of_some_nodes_hang() {
+    tokio::join!(
+        no_broker_is_fenced(three_nodes("hang-active", 3, &[]), |node, active| node == active),
+        no_broker_is_fenced(three_nodes("hang-others", 3, &[]), |node, active| node != active),
+    );
+}
+
+#[tokio::test]
+async fn no_broker_is_fenced_while_the_oauth_provider_and_the_disks_hang() {
+    let provider = TcpListener::bind("127.0.0.1:0").expect("a port");
+    let url = format!("https://{}/keys", provider.local_addr().expect("it is bound")).leak();
+    let configs = [
+        ("listener.security.protocol.map", "PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT,OAUTH:SASL_PLAINTEXT"),
+        ("sasl.enabled.mechanisms", "OAUTHBEARER"),
+        ("sasl.oauthbearer.jwks.endpoint.url", url),
+        ("sasl.oauthbearer.jwks.endpoint.refresh.ms", "1"),
+        ("sasl.oauthbearer.expected.audience", "kafka"),
+        ("sasl.oauthbearer.expected.issuer", "provider"),
+    ];
+    // The provider fails the request of each starting node. Later connections wait in its backlog forever.
+    let fail_first = move || {
+        provider.incoming().take(3).for_each(drop);
+        provider
+    };
+    let provider = std::thread::Builder::new().spawn(fail_first).expect("a thread");
+    let mut cluster = three_nodes("hang-oauth", 3, &configs);
+    cluster.add_listener("OAUTH");
+    no_broker_is_fenced(cluster, |_, _| true).await;
+    provider.join().expect("the provider did not panic");
+}
+
+#[tokio::test]
+async fn a_controller_with_a_hanging_data_disk_still_fences_an_unresponsive_broker() {
+    let mut cluster = three_nodes("hang-fencing", 1, &[]);
+    let disk = start(&mut cluster, 1);
+    cluster.run(2);
+    cluster.wait_ready().await;
+    let _closed = disk.space.close();
+    cluster.configure(&[("broker.heartbeat.interval.ms", "3600000")]);
+    cluster.run(3);
+    cluster.wait_ready().await;
+    let client = client(&cluster).await;
+    let is_fenced = async || client.refresh_all().await.is_ok_and(|cluster| !cluster.brokers.contains_key(&3));
+    until("broker 3 is fenced", is_fenced).await;
+}

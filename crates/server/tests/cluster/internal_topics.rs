@@ -1,0 +1,140 @@
+//! Internal topics: their replication, and the admin changes that would break them.
+
+use super::nodes::{Cluster, Quorum, SINGLE_NODE, features_of, until};
+use super::transactions;
+use crate::{PATIENCE, begin, client, create, set_config};
+use base::ErrorCode;
+use client::{
+    Admin, CommittedOffset, ConfigResource, Fold, PartitionRecords, Producer, ProducerOptions, StateTopic, ToSend,
+    Transactional,
+};
+use metadata::MetadataVersion;
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
+const COMPACTED: [&str; 4] = ["__consumer_offsets", "__transaction_state", "_schemas", "_thalweg_sql"];
+const RETAINED: [&str; 2] = [REMOTE_LOG_METADATA, "__share_group_state"];
+/// Counters of how often a coordinator has loaded a partition.
+const LOADS: [&str; 2] =
+    ["thalweg_group_coordinator_load_seconds_count", "thalweg_transaction_coordinator_load_seconds_count"];
+
+fn code<T>(result: Result<T, client::Error>) -> Option<ErrorCode> {
+    result.err().and_then(|error| error.code())
+}
+
+#[tokio::test]
+async fn admin_changes_that_would_break_an_internal_topic_are_rejected() {
+    let cluster = Cluster::start_with("internal", 1, 1, &SINGLE_NODE);
+    let client = client(&cluster).await;
+    let admin = Admin::new(client.clone());
+    let set = async |topic: &str, name: &str, value: Option<&str>| {
+        code(set_config(&client, &ConfigResource::Topic(topic.to_owned()), name, value).await)
+    };
+    let invalid = Some(ErrorCode::InvalidConfig);
+    for topic in COMPACTED {
+        assert_eq!(code(create(&client, topic, &[("cleanup.policy", "delete")]).await), invalid, "{topic}");
+        create(&client, topic, &[]).await.expect("required configs are added");
+        assert_eq!(set(topic, "cleanup.policy", Some("compact,delete")).await, invalid, "{topic}");
+        assert_eq!(set(topic, "cleanup.policy", None).await, invalid, "{topic}");
+    }
+    for topic in RETAINED {
+        create(&client, topic, &[]).await.expect("required configs are added");
+        for (name, value) in [("retention.ms", "1000"), ("retention.bytes", "1000"), ("cleanup.policy", "compact")] {
+            assert_eq!(set(topic, name, Some(value)).await, invalid, "{topic} {name}");
+        }
+        assert_eq!(set(topic, "retention.ms", None).await, invalid, "{topic}");
+        assert_eq!(code(admin.delete_records(topic, 0, -1).await), Some(ErrorCode::InvalidTopicException));
+    }
+    for topic in COMPACTED.into_iter().chain(RETAINED) {
+        assert_eq!(code(admin.create_partitions(topic, 7, false).await), Some(ErrorCode::InvalidPartitions), "{topic}");
+        assert_eq!(set(topic, "durability", Some("pagecache")).await, invalid, "{topic}");
+        assert_eq!(set(topic, "segment.ms", Some("3600000")).await, None, "{topic}");
+        // Deleting the topic of a service resets that service.
+        let expected = topic.starts_with("__").then_some(ErrorCode::InvalidRequest);
+        assert_eq!(code(admin.delete_topic(topic).await), expected, "{topic}");
+    }
+}
+
+struct NoState;
+
+impl Fold for NoState {
+    fn begin_anew(&self) {}
+
+    fn take(&self, _: &PartitionRecords) -> Result<BTreeSet<i64>, client::Error> {
+        Ok(BTreeSet::new())
+    }
+}
+
+#[tokio::test]
+async fn the_topic_of_a_service_gets_three_replicas_even_if_the_third_broker_starts_late() {
+    let mut cluster = Cluster::format("late", 3, Quorum::Static(3), &[], features_of(MetadataVersion::LATEST));
+    (1..=2).for_each(|node| cluster.run(node));
+    cluster.wait_ready().await;
+    let client = client(&cluster).await;
+    let topic = StateTopic::new(client.clone(), "_schemas");
+    let check = async {
+        assert!(!topic.wait_for(0, Duration::from_secs(2)).await, "two brokers are not enough");
+        cluster.run(3);
+        assert!(topic.wait_for(0, PATIENCE).await);
+    };
+    tokio::select! {
+        () = topic.follow(&NoState) => unreachable!("it follows forever"),
+        () = check => {}
+    }
+    let described = Admin::new(client).describe_topic("_schemas").await.expect("the topic exists");
+    assert_eq!(described.partitions[0].replicas.len(), 3);
+}
+
+/// Returns the sum of all series of a metric.
+fn total(metrics: &str, name: &str) -> f64 {
+    let values = metrics.lines().filter(|line| line.starts_with(name)).filter_map(|line| line.rsplit(' ').next());
+    values.map(|value| value.parse::<f64>().expect("a number")).sum()
+}
+
+/// A failed append used to reload the partition, which found the transaction timed out and appended again.
+#[tokio::test]
+async fn a_coordinator_below_min_isr_waits_without_reloading_its_partition() {
+    let configs = [
+        ("transaction.state.log.num.partitions", "1"),
+        ("offsets.topic.num.partitions", "1"),
+        ("min.insync.replicas", "2"),
+        ("thalweg.metrics.listen", "127.0.0.1:0"),
+    ];
+    let (mut cluster, client, _) = begin(Cluster::start_with("below-min-isr", 3, 1, &configs), 3).await;
+    transactions::write(&transactions::producer(&client).await, 0, true).await;
+    let timeout = Duration::from_secs(3);
+    let transactional = Some(Transactional { id: "abandoned".to_owned(), timeout });
+    let options = ProducerOptions { transactional, ..ProducerOptions::default() };
+    let producer = Producer::new(client.clone(), options).await.expect("a producer");
+    producer.begin().expect("nothing is open");
+    producer.send("t", &ToSend { partition: Some(0), ..ToSend::default() }).await.expect("it is buffered");
+    producer.flush().await.expect("it is appended");
+    let since = tokio::time::Instant::now();
+    cluster.kill(2).await;
+    cluster.kill(3).await;
+    cluster.wait_in_sync("__transaction_state", 1).await;
+    let admin = Admin::new(client.clone());
+    admin.group_offsets("movers", client::Isolation::ReadUncommitted).await.expect("reads are served");
+
+    let loads = async |cluster: &Cluster| {
+        let metrics = cluster.metrics().await;
+        LOADS.map(|name| total(&metrics, name))
+    };
+    let before = loads(&cluster).await;
+    assert!(before.iter().all(|loads| *loads > 0.0));
+    let offset = CommittedOffset { offset: 7, leader_epoch: -1, metadata: String::new() };
+    let offsets = BTreeMap::from([(("t".to_owned(), 0), offset)]);
+    tokio::select! {
+        committed = admin.commit_group_offsets("movers", &offsets) => panic!("it keeps retrying: {committed:?}"),
+        () = until("the transaction has timed out", async || since.elapsed() > 2 * timeout) => {}
+    }
+    let after = loads(&cluster).await;
+    // The ISR may have shrunk just after an append was decided.
+    assert!(before.iter().zip(after).all(|(before, after)| after <= before + 1.0), "{before:?} {after:?}");
+
+    cluster.run(2);
+    let is_aborted =
+        async || admin.describe_transaction("abandoned").await.is_ok_and(|found| found.state == "CompleteAbort");
+    until("the transaction is aborted", is_aborted).await;
+}

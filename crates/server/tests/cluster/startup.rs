@@ -1,0 +1,43 @@
+//! Connections to a broker that is starting, and the APIs that a broker advertises.
+
+use super::nodes::{Cluster, Quorum, features_of};
+use crate::{client, set_config};
+use client::ConfigResource;
+use metadata::MetadataVersion;
+use protocol::ApiKey;
+use std::io::ErrorKind;
+use tokio::net::TcpStream;
+
+/// franz-go takes a connection that is accepted and then closed for a TLS mismatch, and fails its buffered records.
+#[tokio::test]
+async fn a_broker_refuses_connections_until_it_has_joined_its_cluster() {
+    let mut cluster = Cluster::format("starting", 3, Quorum::Static(3), &[], features_of(MetadataVersion::LATEST));
+    cluster.run(1);
+    let bootstrap = cluster.bootstrap();
+    let address = bootstrap.split(',').next().expect("an address");
+    TcpStream::connect(cluster.controller_address(1)).await.expect("the controller listens");
+    assert_eq!(TcpStream::connect(address).await.expect_err("no quorum yet").kind(), ErrorKind::ConnectionRefused);
+    cluster.run(2);
+    let options = net::ChannelOptions::default();
+    let mut attempts = tokio::time::interval(std::time::Duration::from_millis(1));
+    while let Err(error) = net::Channel::connect(address, options.clone()).await {
+        assert!(matches!(error, net::ChannelError::Connect { is_refused: true, .. }), "{error}");
+        attempts.tick().await;
+    }
+}
+
+/// librdkafka logs a line when a broker advertises client telemetry (KIP-714).
+#[tokio::test]
+async fn telemetry_is_advertised_only_while_a_subscription_exists() {
+    let cluster = Cluster::start("telemetry", 1);
+    let is_advertised = async || {
+        let channel = client(&cluster).await.any_channel().await.expect("a connection");
+        [ApiKey::GetTelemetrySubscriptions, ApiKey::PushTelemetry].map(|key| channel.broker_versions(key).is_some())
+    };
+    assert_eq!(is_advertised().await, [false; 2]);
+    let (admin, subscription) = (client(&cluster).await, ConfigResource::ClientMetrics("all".to_owned()));
+    set_config(&admin, &subscription, "metrics", Some("*")).await.expect("the subscription is created");
+    assert_eq!(is_advertised().await, [true; 2]);
+    set_config(&admin, &subscription, "metrics", None).await.expect("the subscription is deleted");
+    assert_eq!(is_advertised().await, [false; 2]);
+}
