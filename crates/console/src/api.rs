@@ -132,7 +132,7 @@ async fn desk(service: &Service, request: &Request) -> Result<Rc<Desk>, Failure>
             request.credentials().map_err(malformed)?
         }
     };
-    service.desk(service.users.find(credentials).await?).await
+    service.desk(service.users.find(credentials, request.from).await?).await
 }
 
 async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> Replied {
@@ -214,7 +214,7 @@ async fn log_in(service: &Service, request: &mut Request) -> Replied {
         return Err(Failure::new(422, "this cluster has no listener on which a user logs in with a password"));
     }
     let credentials = Credentials::Password { user, password, is_token: false };
-    let found = service.users.find(Some(credentials.clone())).await?;
+    let found = service.users.find(Some(credentials.clone()), request.from).await?;
     let name = service.sessions.borrow_mut().begin(Instant::now(), credentials, None);
     let mut answer = ok(&json!({"user": found.to_string()}));
     answer.headers.push(cookie(Some(&name), request.is_secure));

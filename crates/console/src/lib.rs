@@ -96,7 +96,7 @@ pub struct Settings {
 pub async fn serve(listener: Listener, cluster: Cluster, entrance: Entrance, settings: Settings) -> std::io::Error {
     let takes_passwords = entrance.logins.as_ref().is_some_and(Logins::take_passwords);
     let service = Rc::new(Service {
-        users: Users::new(SERVICE, entrance, &listener),
+        users: Users::new(SERVICE, "Console", entrance, &listener),
         takes_passwords,
         cluster,
         own: OnceCell::new(),

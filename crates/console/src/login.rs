@@ -57,7 +57,7 @@ async fn end(service: &Service, oidc: &Oidc, request: &Request, query: &Query) -
     }
     let (token, then) = service.logins.end(oidc, &back(service, request), state, code).await?;
     let credentials = Credentials::Bearer(token.token);
-    service.users.find(Some(credentials.clone())).await?;
+    service.users.find(Some(credentials.clone()), request.from).await?;
     let name = service.sessions.borrow_mut().begin(Instant::now(), credentials, token.renewal);
     Ok(to(&then, cookie(Some(&name), request.is_secure)))
 }

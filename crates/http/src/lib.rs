@@ -26,7 +26,6 @@ use hyper::header::{
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 pub use listener::{Listener, Protection};
-use net::TlsServer;
 use security::{Credentials, Secret};
 pub use service::Service;
 use std::convert::Infallible;
@@ -35,7 +34,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 pub use stream::Stream;
-use tokio::net::{TcpListener, TcpStream};
+use tokio::io::{AsyncRead, AsyncWrite};
+use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
 
 /// So many connections are open at once; others wait to be accepted.
@@ -285,7 +285,8 @@ pub async fn serve<F: Future<Output: Into<Answer>> + 'static>(
         let (answer, tls, activity) = (Rc::clone(&answer), tls.clone(), Rc::<Activity>::default());
         let active = Rc::clone(&activity);
         let task = tokio::task::spawn_local(async move {
-            if let Err(error) = converse(stream, tls, (client, active), answer).await {
+            let served = async { converse(Stream::begin(stream, tls).await?, (client, active), answer).await };
+            if let Err(error) = served.await {
                 tracing::debug!(%error, %from, "an HTTP connection ended early");
             }
             drop(place);
@@ -303,14 +304,24 @@ struct Client {
     is_secure: bool,
 }
 
+/// Serves one local client over any transport, such as a buffer in a fuzz target.
+///
+/// # Errors
+/// Fails if the transport does, or if the client does not speak HTTP/1.1.
+pub async fn serve_connection<F: Future<Output: Into<Answer>> + 'static>(
+    stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
+    answer: impl Fn(Request) -> F + 'static,
+) -> Result<(), Box<dyn std::error::Error>> {
+    let client = Client { from: Ipv4Addr::LOCALHOST.into(), is_for_others: false, is_secure: false };
+    converse(stream, (client, Rc::default()), Rc::new(answer)).await
+}
+
 /// Answers the requests of one connection.
 async fn converse<F: Future<Output: Into<Answer>> + 'static>(
-    stream: TcpStream,
-    tls: Option<Arc<TlsServer>>,
+    stream: impl AsyncRead + AsyncWrite + Unpin + 'static,
     (client, activity): (Client, Rc<Activity>),
     answer: Rc<impl Fn(Request) -> F + 'static>,
 ) -> Result<(), Box<dyn std::error::Error>> {
-    let stream = Stream::begin(stream, tls).await?;
     let service = service_fn(move |request| {
         let (answering, answer) = (Answering::begin(&activity), Rc::clone(&answer));
         async move {

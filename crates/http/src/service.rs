@@ -6,6 +6,9 @@ use std::thread::JoinHandle;
 use tokio::sync::oneshot;
 use tokio::task::{LocalSet, spawn_local};
 
+/// The stack of a service's thread: as large as a main thread's, which the SQL nesting limits are tested against.
+const STACK_BYTES: usize = 8 << 20;
+
 /// Serves until it is dropped.
 pub struct Service {
     name: &'static str,
@@ -46,7 +49,7 @@ impl Service {
                 Err(error) => tracing::error!(%error, "the {name} does not start"),
             }
         };
-        let thread = std::thread::Builder::new().name(name.to_owned()).spawn(run)?;
+        let thread = std::thread::Builder::new().name(name.to_owned()).stack_size(STACK_BYTES).spawn(run)?;
         Ok(Service { name, address, url, stop: Some(stop), thread: Some(thread) })
     }
 

@@ -4,6 +4,7 @@
 //! flight can then never be taken for the answer of something else. It knows headers and the version table, not what
 //! requests mean; it retries nothing.
 
+mod on_behalf;
 mod relay;
 mod task;
 mod versions;
@@ -12,6 +13,7 @@ use crate::channel::task::{Command, Notify, State, Task};
 use crate::client_security::ClientSecurity;
 use crate::peers::{Address, Peers};
 use crate::transport::Transport;
+pub use on_behalf::OnBehalfOf;
 use protocol::ApiKey;
 use protocol::frame;
 use protocol::wire::{DecodeError, Encode, EncodeError, Reader, Request, Sink};
@@ -55,6 +57,8 @@ pub struct ChannelOptions {
     pub idle_max: Option<Duration>,
     /// TLS and the login; `None` for a listener without protection.
     pub security: Option<Arc<ClientSecurity>>,
+    /// The user that requests are authorized as, instead of the one in `security`.
+    pub on_behalf_of: Option<Arc<OnBehalfOf>>,
     /// The way that requests go instead of over a socket, for a simulation.
     pub peers: Option<Arc<dyn Peers>>,
 }
@@ -71,6 +75,7 @@ impl Default for ChannelOptions {
             response_bytes_max: 1024 * 1024 * 1024,
             idle_max: None,
             security: None,
+            on_behalf_of: None,
             peers: None,
         }
     }
@@ -159,7 +164,7 @@ struct Shared {
     state: Arc<State>,
     served: OnceLock<versions::Served>,
     /// When the login ends (KIP-368); a client makes another connection then.
-    session_end: OnceLock<tokio::time::Instant>,
+    session_end: parking_lot::Mutex<Option<tokio::time::Instant>>,
 }
 
 impl fmt::Debug for Channel {
@@ -209,9 +214,17 @@ impl Channel {
         if let Some(security) = security
             && let Some(lifetime) = security.log_in(&channel).await?
         {
-            channel.shared.session_end.get_or_init(|| tokio::time::Instant::now() + lifetime);
+            channel.end_session_by(tokio::time::Instant::now() + lifetime);
+        }
+        if let Some(user) = &channel.shared.options.on_behalf_of {
+            channel.act_for(user).await?;
         }
         Ok(channel)
+    }
+
+    fn end_session_by(&self, end: tokio::time::Instant) {
+        let mut session_end = self.shared.session_end.lock();
+        *session_end = Some(session_end.map_or(end, |earlier| earlier.min(end)));
     }
 
     /// Learns which versions the broker serves.
@@ -264,7 +277,7 @@ impl Channel {
         let is_over = |end: &tokio::time::Instant| *end <= tokio::time::Instant::now();
         self.shared.state.ended.get().is_some()
             || self.shared.commands.is_closed()
-            || self.shared.session_end.get().is_some_and(is_over)
+            || self.shared.session_end.lock().as_ref().is_some_and(is_over)
     }
 
     /// Waits until the connection has ended.

@@ -301,9 +301,18 @@ fn name_of(code: i16) -> &'static str {
 /// When the system has no randomness.
 #[must_use]
 pub fn random_text() -> String {
-    let mut bytes = [0; 16];
+    random_bytes::<16>().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Returns bytes from the operating system's secure random generator.
+///
+/// # Panics
+/// Panics if the system has no such generator.
+#[must_use]
+pub fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
     SystemRandom::new().fill(&mut bytes).expect("the system has randomness");
-    bytes.iter().map(|byte| format!("{byte:02x}")).collect()
+    bytes
 }
 
 #[cfg(test)]

@@ -26,9 +26,9 @@ mod tls;
 mod transport;
 
 pub use channel::{
-    Channel, ChannelError, ChannelOptions, Exchange, InFlight, ResponseBody, ResponseFrame, VersionRange,
+    Channel, ChannelError, ChannelOptions, Exchange, InFlight, OnBehalfOf, ResponseBody, ResponseFrame, VersionRange,
 };
-pub use client_security::{ClientSecurity, ConfigValues, UserLogin, random_text};
+pub use client_security::{ClientSecurity, ConfigValues, UserLogin, random_bytes, random_text};
 pub use config_providers::resolve_placeholders;
 pub use https::{Form, ask_over_https};
 pub use listener::{Acceptor, ConnectionLoop, Listener, Opener};

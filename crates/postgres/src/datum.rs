@@ -39,6 +39,8 @@ pub enum Datum {
 /// Days from 1970 to 2000, where Postgres begins to count.
 const EPOCH: i32 = 10_957;
 const DAY: i64 = 86_400_000_000;
+/// The most digits after the decimal point.
+pub(crate) const SCALE_MAX: u32 = 1000;
 
 impl Datum {
     /// Text.
@@ -52,7 +54,8 @@ impl Datum {
         let (sign, digits) = text.strip_prefix('-').map_or((1, text.trim_start_matches('+')), |digits| (-1, digits));
         let (whole, fraction) = digits.split_once('.').unwrap_or((digits, ""));
         let all = format!("{whole}{fraction}");
-        let is_number = !all.is_empty() && all.bytes().all(|byte| byte.is_ascii_digit());
+        let is_number =
+            !all.is_empty() && fraction.len() <= SCALE_MAX as usize && all.bytes().all(|byte| byte.is_ascii_digit());
         is_number
             .then(|| all.parse::<i128>().ok())
             .flatten()
@@ -73,6 +76,16 @@ impl Datum {
             Datum::Bytes(bytes) => bytes.len(),
             _ => 0,
         }
+    }
+
+    /// Returns the memory that the value takes if it shares none, in bytes.
+    pub(crate) fn memory_bytes(&self) -> usize {
+        size_of::<Datum>()
+            + match self {
+                Datum::Array(items) => items.iter().map(Datum::memory_bytes).sum(),
+                Datum::Record(fields) => fields.iter().map(|(_, value)| value.memory_bytes()).sum(),
+                other => other.text_bytes(),
+            }
     }
 
     /// As SQL writes it.
@@ -118,8 +131,8 @@ impl Datum {
             (Datum::Bytes(a), Datum::Bytes(b)) => a.cmp(b),
             (Datum::Date(a), Datum::Date(b)) => a.cmp(b),
             (Datum::Time(a), Datum::Time(b)) | (Datum::Timestamp(a), Datum::Timestamp(b)) => a.cmp(b),
-            (Datum::Date(days), Datum::Timestamp(at)) => (i64::from(*days) * DAY).cmp(at),
-            (Datum::Timestamp(at), Datum::Date(days)) => at.cmp(&(i64::from(*days) * DAY)),
+            (Datum::Date(days), Datum::Timestamp(at)) => i64::from(*days).saturating_mul(DAY).cmp(at),
+            (Datum::Timestamp(at), Datum::Date(days)) => at.cmp(&i64::from(*days).saturating_mul(DAY)),
             (Datum::Numeric(a, s), Datum::Numeric(b, t)) if s == t => a.cmp(b),
             (Datum::Array(a), Datum::Array(b)) => {
                 let first = a.iter().zip(b.iter()).map(|(a, b)| order(a, b)).find(|order| order.is_ne());
@@ -157,7 +170,9 @@ impl Datum {
             (Datum::Int(number), Kind::BOOL) => Datum::Bool(*number != 0),
             (Datum::Timestamp(at), Kind::DATE) => Datum::Date(i32::try_from(at.div_euclid(DAY)).ok()?),
             (Datum::Timestamp(at), Kind::TIME) => Datum::Time(at.rem_euclid(DAY)),
-            (Datum::Date(days), Kind::TIMESTAMP | Kind::TIMESTAMPTZ) => Datum::Timestamp(i64::from(*days) * DAY),
+            (Datum::Date(days), Kind::TIMESTAMP | Kind::TIMESTAMPTZ) => {
+                Datum::Timestamp(i64::from(*days).checked_mul(DAY)?)
+            }
             (value, _) => value.clone(),
         })
     }
@@ -318,7 +333,7 @@ fn read_date(text: &str) -> Option<i32> {
 /// `12:30:05.25`, in microseconds.
 fn read_time(text: &str) -> Option<i64> {
     let (clock, fraction) = text.split_once('.').unwrap_or((text, ""));
-    let mut parts = clock.split(':').map(|part| part.parse::<i64>().ok());
+    let mut parts = clock.split(':').map(|part| part.parse::<u16>().ok().map(i64::from));
     let (hours, minutes, seconds) = (parts.next()??, parts.next()??, parts.next().unwrap_or(Some(0))?);
     let fraction: i64 = format!("{fraction:0<6}").get(..6)?.parse().ok()?;
     Some(((hours * 60 + minutes) * 60 + seconds) * 1_000_000 + fraction)
@@ -331,8 +346,9 @@ fn read_timestamp(text: &str) -> Option<i64> {
     let minutes = match zone.trim_start_matches(['Z', 'z']) {
         "" => 0,
         zone => {
-            let (hours, minutes) = zone[1..].split_once(':').unwrap_or((&zone[1..], "0"));
-            let minutes = hours.parse::<i64>().ok()? * 60 + minutes.parse::<i64>().ok()?;
+            let offset = zone.get(1..)?;
+            let (hours, minutes) = offset.split_once(':').unwrap_or((offset, "0"));
+            let minutes = i64::from(hours.parse::<u16>().ok()?) * 60 + i64::from(minutes.parse::<u16>().ok()?);
             if zone.starts_with('-') { -minutes } else { minutes }
         }
     };
@@ -436,9 +452,9 @@ fn from_bytes(value: &[u8], of: Kind) -> Option<String> {
         Kind::FLOAT4 => format!("{:e}", f32::from_be_bytes(value.try_into().ok()?)),
         Kind::FLOAT8 => format!("{:e}", f64::from_be_bytes(value.try_into().ok()?)),
         Kind::NUMERIC => digits(value)?,
-        Kind::DATE => date(int()? + i64::from(EPOCH)),
+        Kind::DATE => date(i64::from(i32::try_from(int()?).ok()?) + i64::from(EPOCH)),
         Kind::TIMESTAMP | Kind::TIMESTAMPTZ => {
-            let micros = int()? + i64::from(EPOCH) * DAY;
+            let micros = int()?.checked_add(i64::from(EPOCH) * DAY)?;
             format!("{}T{}", date(micros.div_euclid(DAY)), time(micros.rem_euclid(DAY)))
         }
         Kind::BYTEA => Datum::Bytes(value.into()).to_text(),
@@ -455,6 +471,8 @@ fn array_from_bytes(value: &[u8], item: Kind) -> Option<String> {
         return Some("{}".to_owned());
     }
     let (count, mut at, mut items) = (usize::try_from(word(12)?).ok()?, 20, Vec::new());
+    // A binary numeric can stand for thousands of digits.
+    let mut bytes_left = crate::MESSAGE_BYTES_MAX;
     for _ in 0..count {
         let length = word(at)?;
         at += 4;
@@ -462,7 +480,9 @@ fn array_from_bytes(value: &[u8], item: Kind) -> Option<String> {
             items.push("NULL".to_owned());
             continue;
         };
-        items.push(quoted(&from_bytes(value.get(at..at + length)?, item)?));
+        let text = quoted(&from_bytes(value.get(at..at + length)?, item)?);
+        bytes_left = bytes_left.checked_sub(text.len())?;
+        items.push(text);
         at += length;
     }
     Some(format!("{{{}}}", items.join(",")))

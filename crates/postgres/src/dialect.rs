@@ -5,6 +5,7 @@
 
 mod expr;
 mod functions;
+mod limits;
 mod names;
 mod scalar;
 mod select;
@@ -13,10 +14,12 @@ mod sets;
 use crate::catalog::Catalog;
 use crate::datum::Datum;
 use crate::types::Kind;
+use limits::Budget;
 use select::Compiler;
 use sqlparser::ast::{SetExpr, Statement};
 use sqlparser::dialect::PostgreSqlDialect;
 use sqlparser::parser::Parser;
+use sqlparser::tokenizer::Tokenizer;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 
@@ -58,6 +61,7 @@ pub(crate) struct Data<'a> {
     pub(crate) scans: Vec<Rows>,
     /// Rows that recursive queries have found in their last round.
     pub(crate) working: RefCell<Vec<Rows>>,
+    pub(crate) budget: Budget,
 }
 
 pub(crate) type Row = Vec<Datum>;
@@ -112,7 +116,9 @@ impl Code {
     }
 
     pub(crate) fn value(&self, env: &Env<'_>) -> Result<Datum> {
-        (self.run)(env)
+        let value = (self.run)(env)?;
+        env.data.budget.charge_value(&value)?;
+        Ok(value)
     }
 
     pub(crate) fn is_true(&self, env: &Env<'_>) -> Result<bool> {
@@ -144,7 +150,10 @@ pub struct Query {
 
 /// Whether a text is one query in Postgres' dialect; `None` for what its grammar does not have.
 fn parse(text: &str) -> Result<Option<sqlparser::ast::Query>> {
-    let statements = Parser::parse_sql(&PostgreSqlDialect {}, text);
+    let tokens = Tokenizer::new(&PostgreSqlDialect {}, text).tokenize_with_location();
+    let tokens = tokens.or_else(|error| refuse("42601", error.to_string()))?;
+    limits::check_tokens(&tokens)?;
+    let statements = Parser::new(&PostgreSqlDialect {}).with_tokens_with_locations(tokens).parse_statements();
     let statements = statements.or_else(|error| refuse("42601", error.to_string()))?;
     match <[Statement; 1]>::try_from(statements) {
         Ok([Statement::Query(query)]) if !matches!(*query.body, SetExpr::Insert(_) | SetExpr::Update(_)) => {
@@ -198,9 +207,12 @@ impl Query {
     /// # Errors
     /// When a value has no place in a type, and the like.
     pub fn run(&self, catalog: &Catalog, scans: Vec<Vec<Vec<Datum>>>) -> std::result::Result<Vec<Vec<Datum>>, Refusal> {
-        let data = Data { catalog, scans: scans.into_iter().map(Rc::new).collect(), working: RefCell::default() };
+        let scans = scans.into_iter().map(Rc::new).collect();
+        let data = Data { catalog, scans, working: RefCell::default(), budget: Budget::default() };
         let env = Env { data: &data, row: &[], group: None, numbers: &[], outer: None };
         let rows = (self.node.run)(&env)?;
+        // The caller serializes the rows, which copies every shared value.
+        rows.iter().flatten().try_for_each(|value| data.budget.charge(value.memory_bytes()))?;
         drop(data);
         Ok(Rc::try_unwrap(rows).unwrap_or_else(|rows| rows.to_vec()))
     }

@@ -1,12 +1,12 @@
 //! The server's side of Postgres' wire protocol, version 3, for clients that read.
 //!
-//! A [`Connection`] takes the bytes of a client and says what it wants: [`Demand`]. Its owner runs the query and gives
-//! columns and rows back, and sends [`Connection::output`]. Nothing here reads a socket or knows SQL.
+//! A [`Handshake`] authenticates a client and creates its [`Connection`]. That turns the client's bytes into a
+//! [`Demand`]. The caller runs the query, passes columns and rows back, and sends [`Connection::output`].
 
 mod catalog;
 mod datum;
 mod dialect;
-mod login;
+mod handshake;
 mod messages;
 mod portals;
 mod rows;
@@ -15,18 +15,19 @@ mod types;
 pub use catalog::{Catalog, Relation, setting};
 pub use datum::Datum;
 pub use dialect::{Query, Refusal, Scan};
-use messages::{Reader, Writer};
+pub use handshake::{Handshake, Progress};
+use messages::{Reader, Writer, take_message, write_error};
 use std::collections::{BTreeMap, VecDeque};
 pub use types::Kind;
 
-/// A longer message is refused: statements are texts that people write.
-const MESSAGE_BYTES_MAX: usize = 16 * 1024 * 1024;
+/// The size limit for a message, and for a statement with its parameters filled in, in bytes.
+const MESSAGE_BYTES_MAX: usize = 1 << 20;
 
-/// The same before a client has logged in.
-const STRANGER_BYTES_MAX: usize = 16 * 1024;
+/// The limit on the text of a connection's prepared statements and portals, in bytes.
+const KEPT_TEXT_BYTES_MAX: usize = 16 << 20;
 
-/// The way in which clients show that they know a password, without sending it (RFC 7677).
-const SCRAM: &str = "SCRAM-SHA-256";
+/// A connection whose portals and cursors hold more bytes of unfetched rows cannot open another one.
+const KEPT_ROWS_BYTES_MAX: usize = 256 << 20;
 
 /// So many prepared statements, and so many portals, may a client keep.
 const KEPT_MAX: usize = 1000;
@@ -48,13 +49,6 @@ pub struct Column {
 /// The next thing that a client waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Demand {
-    /// To go on with TLS, as soon as the output is sent.
-    Encrypt,
-    /// To log in as this user, with the first message of SCRAM-SHA-256. [`Connection::challenge`] answers it, or
-    /// [`Connection::turn_away`].
-    LogIn(String, Vec<u8>),
-    /// The next message of the login. [`Connection::let_in`] answers it, or [`Connection::turn_away`].
-    Prove(Vec<u8>),
     /// These statements, one after the other. [`Connection::columns`], [`Connection::row`] and [`Connection::complete`]
     /// answer each, or [`Connection::refuse`] all that are left. [`Connection::ready`] ends it.
     Script(String),
@@ -67,9 +61,6 @@ pub enum Demand {
 }
 
 enum Phase {
-    Startup,
-    /// This user logs in, and has begun or not.
-    Login(String, bool),
     Talk,
     /// After an error nothing counts until the client says that it begins again.
     Skip,
@@ -88,6 +79,8 @@ struct Portal {
     formats: Vec<i16>,
     /// Rows that wait for the next `Execute`, as whole messages.
     rows: VecDeque<Vec<u8>>,
+    /// The size of `rows`.
+    bytes: usize,
     tag: Option<String>,
 }
 
@@ -95,6 +88,8 @@ struct Portal {
 struct Cursor {
     columns: Vec<Column>,
     rows: VecDeque<Vec<Datum>>,
+    /// The size of `rows` when the cursor was declared.
+    bytes: usize,
 }
 
 /// How `COPY` gives rows.
@@ -111,14 +106,9 @@ pub enum CopyFormat {
 /// A number and a secret, by which a client cancels on a connection of its own what it waits for.
 pub type Key = (i32, i32);
 
-/// One client.
+/// A client that has completed its [`Handshake`].
 pub struct Connection {
-    key: Key,
-    needs_login: bool,
-    /// Whether it may ask for TLS.
-    has_tls: bool,
-    /// The client whose work this one came to cancel.
-    cancels: Option<Key>,
+    user: Option<String>,
     cursors: BTreeMap<String, Cursor>,
     phase: Phase,
     input: Vec<u8>,
@@ -136,17 +126,12 @@ pub struct Connection {
 pub const VERSION: &str = "15.0";
 
 impl Connection {
-    /// A client that has just come, and can cancel by this key. With `needs_login` it has to show a password first.
-    #[must_use]
-    pub fn new(key: Key, needs_login: bool) -> Connection {
+    fn new(user: Option<String>, input: Vec<u8>) -> Connection {
         Connection {
-            key,
-            needs_login,
-            has_tls: false,
-            cancels: None,
+            user,
             cursors: BTreeMap::new(),
-            phase: Phase::Startup,
-            input: Vec::new(),
+            phase: Phase::Talk,
+            input,
             output: Vec::new(),
             statements: BTreeMap::new(),
             portals: BTreeMap::new(),
@@ -155,13 +140,11 @@ impl Connection {
             in_transaction: false,
         }
     }
-}
 
-impl Connection {
-    /// The same for a client that may ask for TLS.
+    /// Returns the authenticated user, or `None` if the server has no accounts.
     #[must_use]
-    pub fn with_tls(self) -> Connection {
-        Connection { has_tls: true, ..self }
+    pub fn user(&self) -> Option<&str> {
+        self.user.as_deref()
     }
 
     /// Takes bytes of the client.
@@ -172,18 +155,6 @@ impl Connection {
     /// Bytes to send; their sender clears them.
     pub fn output(&mut self) -> &mut Vec<u8> {
         &mut self.output
-    }
-
-    /// The key of the client whose work is to be cancelled, where this one came for that.
-    #[must_use]
-    pub fn cancels(&self) -> Option<Key> {
-        self.cancels
-    }
-
-    /// If the client may ask for rows.
-    #[must_use]
-    pub fn is_known(&self) -> bool {
-        matches!(self.phase, Phase::Talk | Phase::Skip)
     }
 
     /// If the client has said farewell.
@@ -206,23 +177,8 @@ impl Connection {
             if let Phase::Ended = self.phase {
                 return Ok(None);
             }
-            let is_startup = matches!(self.phase, Phase::Startup);
-            let head = if is_startup { 4 } else { 5 };
-            let Some(head_bytes) = self.input.get(..head) else { return Ok(None) };
-            let length: [u8; 4] = head_bytes[head - 4..].try_into().map_err(|_| Broken("a message has a length"))?;
-            let length = u32::from_be_bytes(length) as usize;
-            let is_stranger = matches!(self.phase, Phase::Startup | Phase::Login(..));
-            let length_max = if is_stranger { STRANGER_BYTES_MAX } else { MESSAGE_BYTES_MAX };
-            if !(4..=length_max).contains(&length) {
-                return Err(Broken("a message is too long, or this is another protocol"));
-            }
-            let end = head - 4 + length;
-            if self.input.len() < end {
-                return Ok(None);
-            }
-            let message: Vec<u8> = self.input.drain(..end).collect();
-            let mut body = Reader(&message[head..]);
-            let demand = if is_startup { self.start(&mut body)? } else { self.take(message[0], &mut body)? };
+            let Some((kind, body)) = take_message(&mut self.input, true, MESSAGE_BYTES_MAX)? else { return Ok(None) };
+            let demand = self.take(kind, &mut Reader(&body))?;
             if demand.is_some() {
                 return Ok(demand);
             }
@@ -231,18 +187,6 @@ impl Connection {
 
     fn take(&mut self, kind: u8, body: &mut Reader<'_>) -> Result<Option<Demand>, Broken> {
         match (kind, &mut self.phase) {
-            (b'p', Phase::Login(user, has_begun)) => {
-                if std::mem::replace(has_begun, true) {
-                    return Ok(Some(Demand::Prove(body.0.to_vec())));
-                }
-                let user = user.clone();
-                if body.text()? != SCRAM {
-                    return Err(Broken("clients log in by SCRAM-SHA-256"));
-                }
-                let length = usize::try_from(body.int32()?).map_err(|_| Broken("a login has a first message"))?;
-                return Ok(Some(Demand::LogIn(user, body.bytes(length)?.to_vec())));
-            }
-            (_, Phase::Login(..)) => return Err(Broken("a client has to log in first")),
             (b'X', _) => self.phase = Phase::Ended,
             (b'S', _) => {
                 self.phase = Phase::Talk;
@@ -259,8 +203,8 @@ impl Connection {
             (b'P', _) => {
                 let (name, text) = (body.text()?.to_owned(), body.text()?.to_owned());
                 let parameters = body.list(|body| Ok(body.int32()? as u32))?;
-                if self.statements.len() >= KEPT_MAX {
-                    self.refuse("53400", "there are 1,000 prepared statements; close some", None);
+                if self.statements.len() >= KEPT_MAX || self.kept_text_bytes() > KEPT_TEXT_BYTES_MAX {
+                    self.refuse("53400", "too many prepared statements (limit: 1,000 or 16 MiB); close some", None);
                     return Ok(None);
                 }
                 self.statements.insert(name, Statement { text, parameters });
@@ -295,9 +239,28 @@ impl Connection {
         self.hand_out(&name, most);
     }
 
-    /// Keeps rows under a name, from which they are fetched.
-    pub fn declare(&mut self, name: &str, columns: Vec<Column>, rows: Vec<Vec<Datum>>) {
-        self.cursors.insert(name.to_owned(), Cursor { columns, rows: rows.into() });
+    /// Opens a cursor over `rows`.
+    ///
+    /// # Errors
+    /// Fails if the connection already has too many open cursors or unfetched rows.
+    pub fn declare(&mut self, name: &str, columns: Vec<Column>, rows: Vec<Vec<Datum>>) -> Result<(), Refusal> {
+        self.check_kept_rows()?;
+        let bytes = name.len() + rows.iter().flatten().map(Datum::memory_bytes).sum::<usize>();
+        self.cursors.insert(name.to_owned(), Cursor { columns, rows: rows.into(), bytes });
+        Ok(())
+    }
+
+    fn check_kept_rows(&self) -> Result<(), Refusal> {
+        let sizes = self.portals.values().map(|portal| portal.bytes).chain(self.cursors.values().map(|one| one.bytes));
+        if self.cursors.len() >= KEPT_MAX || sizes.sum::<usize>() > KEPT_ROWS_BYTES_MAX {
+            return dialect::refuse("53400", "too many open cursors (limit: 1,000 or 256 MiB of rows); close some");
+        }
+        Ok(())
+    }
+
+    fn kept_text_bytes(&self) -> usize {
+        let statements = self.statements.iter().map(|(name, one)| name.len() + one.text.len() + one.parameters.len());
+        statements.chain(self.portals.iter().map(|(name, portal)| name.len() + portal.text.len())).sum()
     }
 
     /// The columns of rows that were kept; `None` where none have this name.
@@ -324,20 +287,7 @@ impl Connection {
 
     /// Refuses a statement. `place` is the character that is wrong, counted from 1.
     pub fn refuse(&mut self, code: &str, message: &str, place: Option<usize>) {
-        Writer::message(&mut self.output, b'E', |to| {
-            let mut field = |kind: u8, text: &str| {
-                to.byte(kind);
-                to.text(text);
-            };
-            field(b'S', "ERROR");
-            field(b'V', "ERROR");
-            field(b'C', code);
-            field(b'M', message);
-            if let Some(place) = place {
-                field(b'P', &place.to_string());
-            }
-            to.byte(0);
-        });
+        write_error(&mut self.output, code, message, place);
         // An error ends the transaction, and its portals with it.
         self.portals.clear();
         self.cursors.clear();

@@ -2,6 +2,38 @@
 
 use crate::Broken;
 
+/// Removes the next message from `input`, if it is complete, and returns its type and body. Startup messages have no
+/// type byte; 0 is returned for them.
+pub(crate) fn take_message(
+    input: &mut Vec<u8>,
+    has_type: bool,
+    bytes_max: usize,
+) -> Result<Option<(u8, Vec<u8>)>, Broken> {
+    let start = usize::from(has_type);
+    let Some(length) = input.get(start..).and_then(<[u8]>::first_chunk) else { return Ok(None) };
+    let length = u32::from_be_bytes(*length) as usize;
+    if !(4..=bytes_max).contains(&length) {
+        return Err(Broken("a message is too long, or this is another protocol"));
+    }
+    let Some(body) = input.get(start + 4..start + length) else { return Ok(None) };
+    let message = (if has_type { input[0] } else { 0 }, body.to_vec());
+    input.drain(..start + length);
+    Ok(Some(message))
+}
+
+/// Appends an ErrorResponse. `position` is the index of the offending character, counted from 1.
+pub(crate) fn write_error(output: &mut Vec<u8>, code: &str, message: &str, position: Option<usize>) {
+    let position = position.map(|position| position.to_string());
+    let fields = [(b'S', "ERROR"), (b'V', "ERROR"), (b'C', code), (b'M', message)];
+    Writer::message(output, b'E', |to| {
+        for (kind, text) in fields.into_iter().chain(position.as_deref().map(|position| (b'P', position))) {
+            to.byte(kind);
+            to.text(text);
+        }
+        to.byte(0);
+    });
+}
+
 /// The body of a message that came.
 pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 

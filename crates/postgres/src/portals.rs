@@ -1,8 +1,13 @@
 //! Prepared statements with their parameters, and the portals through which their rows come.
 
 use crate::messages::{Reader, Writer};
-use crate::{Broken, Connection, Demand, KEPT_MAX, Kind, Portal, Statement, datum};
+use crate::{
+    Broken, Connection, Demand, KEPT_MAX, KEPT_TEXT_BYTES_MAX, Kind, MESSAGE_BYTES_MAX, Portal, Statement, datum,
+};
 use std::collections::VecDeque;
+
+/// The most parameters that a message can describe.
+const PARAMETERS_MAX: usize = i16::MAX as usize;
 
 impl Connection {
     pub(super) fn bind(&mut self, body: &mut Reader<'_>) -> Result<(), Broken> {
@@ -17,7 +22,7 @@ impl Connection {
             self.refuse("26000", "there is no statement of this name", None);
             return Ok(());
         };
-        let mut literals = Vec::new();
+        let (mut literals, mut bytes) = (Vec::new(), 0);
         for (at, value) in values.iter().enumerate() {
             let is_binary = formats.get(at).or(formats.first().filter(|_| formats.len() == 1)) == Some(&1);
             let kind = parameters.get(at).copied().unwrap_or(0);
@@ -25,15 +30,23 @@ impl Connection {
                 self.refuse("22P03", "a parameter is not of its type; send it as text", None);
                 return Ok(());
             };
+            bytes += literal.len();
             literals.push(literal);
+            if bytes > MESSAGE_BYTES_MAX {
+                break;
+            }
         }
         let text = with_parameters(text, |number| literals.get(number).cloned());
-        if self.portals.len() >= KEPT_MAX {
-            self.refuse("53400", "there are 1,000 open portals; close some", None);
+        let Some(text) = text.filter(|_| bytes <= MESSAGE_BYTES_MAX) else {
+            self.refuse("54000", "the statement with its parameters is larger than 1 MiB", None);
+            return Ok(());
+        };
+        if self.portals.len() >= KEPT_MAX || self.kept_text_bytes() > KEPT_TEXT_BYTES_MAX {
+            self.refuse("53400", "too many open portals (limit: 1,000 or 16 MiB); close some", None);
             return Ok(());
         }
         let rows = VecDeque::new();
-        self.portals.insert(portal, Portal { text, formats: results, rows, tag: None });
+        self.portals.insert(portal, Portal { text, formats: results, rows, bytes: 0, tag: None });
         Writer::message(&mut self.output, b'2', |_| {});
         Ok(())
     }
@@ -56,6 +69,10 @@ impl Connection {
             return Ok(None);
         };
         let count = parameters_in(text).max(parameters.len());
+        if count > PARAMETERS_MAX {
+            self.refuse("54023", &format!("a statement can have at most {PARAMETERS_MAX} parameters"), None);
+            return Ok(None);
+        }
         let kinds = (0..count).map(|at| Kind(parameters.get(at).copied().unwrap_or(0))).collect();
         let demand = Demand::Parameters(text.clone(), kinds);
         self.running = None;
@@ -73,7 +90,8 @@ impl Connection {
         let described = self.described.take().and_then(|name| self.statements.get_mut(&name));
         let Some(statement) = described else { return String::new() };
         statement.parameters = kinds.iter().map(|kind| kind.0).collect();
-        with_parameters(&statement.text, |at| kinds.get(at).map(|kind| datum::example(kind.0)))
+        let filled = with_parameters(&statement.text, |at| kinds.get(at).map(|kind| datum::example(kind.0)));
+        filled.unwrap_or_else(|| statement.text.clone())
     }
 
     pub(super) fn execute(&mut self, body: &mut Reader<'_>) -> Result<Option<Demand>, Broken> {
@@ -88,6 +106,10 @@ impl Connection {
             return Ok(None);
         }
         let text = portal.text.clone();
+        if let Err(refusal) = self.check_kept_rows() {
+            self.refuse(refusal.code, &refusal.message, None);
+            return Ok(None);
+        }
         self.running = Some((name, most));
         Ok(Some(Demand::Run(text)))
     }
@@ -98,6 +120,7 @@ impl Connection {
         // A client that gets as many rows as it asked for asks again.
         let is_full = portal.rows.len() >= most;
         for row in portal.rows.drain(..most.min(portal.rows.len())) {
+            portal.bytes -= row.len();
             self.output.extend_from_slice(&row);
         }
         match &portal.tag {
@@ -107,8 +130,8 @@ impl Connection {
     }
 }
 
-/// The text with a literal for each `$1`, outside of quotes.
-pub(super) fn with_parameters(text: &str, literal: impl Fn(usize) -> Option<String>) -> String {
+/// Replaces each `$1` outside of quotes with its literal. Returns `None` if the result is too large.
+pub(super) fn with_parameters(text: &str, literal: impl Fn(usize) -> Option<String>) -> Option<String> {
     let (mut made, mut rest, mut quote) = (String::new(), text, None);
     while let Some(letter) = rest.chars().next() {
         rest = &rest[letter.len_utf8()..];
@@ -120,6 +143,9 @@ pub(super) fn with_parameters(text: &str, literal: impl Fn(usize) -> Option<Stri
                 let number = rest[..digits].parse::<usize>().ok().and_then(|number| number.checked_sub(1));
                 if let Some(literal) = number.and_then(&literal) {
                     made.push_str(&literal);
+                    if made.len() > MESSAGE_BYTES_MAX {
+                        return None;
+                    }
                     rest = &rest[digits..];
                     continue;
                 }
@@ -128,7 +154,7 @@ pub(super) fn with_parameters(text: &str, literal: impl Fn(usize) -> Option<Stri
         }
         made.push(letter);
     }
-    made
+    Some(made)
 }
 
 /// The greatest number of a parameter.

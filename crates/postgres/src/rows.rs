@@ -38,6 +38,7 @@ impl Connection {
         let mut message = Vec::new();
         write_row(row, columns, &portal.formats, &mut message);
         let length = message.len();
+        portal.bytes += length;
         portal.rows.push_back(message);
         length
     }

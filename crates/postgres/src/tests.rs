@@ -1,18 +1,23 @@
 use crate::portals::with_parameters;
-use crate::{Column, Connection, Datum, Demand, Kind};
+use crate::{Catalog, Column, Connection, Datum, Demand, Handshake, Kind, Progress, Query};
+use security::{Accounts, BearerToken, ClientLogin, Credentials, Mechanism, ScramCredential, ScramHash, Secret};
+use std::num::NonZeroU32;
 
 fn message(kind: u8, body: &[u8]) -> Vec<u8> {
     [&[kind][..], &(body.len() as u32 + 4).to_be_bytes(), body].concat()
 }
 
+const SSL_REQUEST: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
+const STARTUP: &[u8] = b"\0\0\0\x12\0\x03\0\0user\0ann\0\0";
+
 fn connected() -> Connection {
-    let mut connection = Connection::new((1, 0), false);
-    connection.receive(&[0, 0, 0, 8, 4, 210, 22, 47]);
-    connection.receive(&[&[0u8, 0, 0, 17, 0, 3, 0, 0][..], b"user\0me\0\0"].concat());
-    assert_eq!(connection.next_demand(), Ok(None));
-    assert!(connection.output().starts_with(b"NR") && connection.output().ends_with(b"Z\0\0\0\x05I"));
+    let mut output = Vec::new();
+    let progress = Handshake::new((1, 0), None, false).receive(&[&SSL_REQUEST, STARTUP].concat(), &mut output);
+    let Ok(Progress::Ready(mut connection)) = progress else { panic!("no login is required") };
+    assert_eq!(output, b"N");
+    assert!(connection.output().starts_with(b"R") && connection.output().ends_with(b"Z\0\0\0\x05I"));
     connection.output().clear();
-    connection
+    *connection
 }
 
 #[test]
@@ -59,53 +64,126 @@ fn after_an_error_all_is_skipped_up_to_sync() {
     assert!(kinds.starts_with(b"E") && kinds.ends_with(&message(b'Z', b"I")) && !kinds.contains(&b'1'));
 }
 
+/// One user, `ann`, with the password `secret`.
+struct Ann;
+
+impl Accounts for Ann {
+    fn is_password(&self, _: &str, _: &Secret) -> bool {
+        false
+    }
+    fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+        let iterations = NonZeroU32::new(4096).expect("not zero");
+        (user == "ann").then(|| ScramCredential::of_password(hash, "secret", b"salt".to_vec(), iterations))
+    }
+    fn delegation_token(&self, _: ScramHash, _: &str) -> Option<(String, ScramCredential, i64)> {
+        None
+    }
+    fn bearer(&self, _: &str) -> Result<BearerToken, String> {
+        Err("no tokens".to_owned())
+    }
+    fn nonce(&self) -> String {
+        "server".to_owned()
+    }
+    fn secret(&self) -> &[u8] {
+        b"node"
+    }
+}
+
+fn pending<'a>(handshake: Handshake<'a>, bytes: &[u8]) -> (Handshake<'a>, Vec<u8>) {
+    let mut output = Vec::new();
+    let Ok(Progress::Pending(next)) = handshake.receive(bytes, &mut output) else { panic!("the handshake ended") };
+    (next, output)
+}
+
+fn log_in(password: &str) -> Progress<'static> {
+    let credentials = Credentials::Password { user: "ann".into(), password: Secret::new(password), is_token: false };
+    let mut client = ClientLogin::new(Mechanism::Scram(ScramHash::Sha256), &credentials, "client").expect("a login");
+    let (handshake, offer) = pending(Handshake::new((1, 0), Some(&Ann), false), STARTUP);
+    assert_eq!(offer, message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0"));
+    let first = client.first();
+    let first = [&b"SCRAM-SHA-256\0"[..], &(first.len() as u32).to_be_bytes(), &first].concat();
+    let (handshake, challenge) = pending(handshake, &message(b'p', &first));
+    let proof = client.respond(&challenge[9..]).expect("a valid challenge").expect("a proof");
+    handshake.receive(&message(b'p', &proof), &mut Vec::new()).expect("a valid message")
+}
+
 #[test]
-fn a_client_logs_in_before_it_asks() {
-    let stranger = || {
-        let mut connection = Connection::new((1, 0), true);
-        connection.receive(&[&[0u8, 0, 0, 18, 0, 3, 0, 0][..], b"user\0ann\0\0"].concat());
-        assert_eq!(connection.next_demand(), Ok(None));
-        assert_eq!(*connection.output(), message(b'R', b"\0\0\0\x0aSCRAM-SHA-256\0\0"));
-        connection.output().clear();
-        connection
-    };
-    let mut connection = stranger();
-    connection.receive(&message(b'p', b"SCRAM-SHA-256\0\0\0\0\x05first"));
-    assert_eq!(connection.next_demand(), Ok(Some(Demand::LogIn("ann".to_owned(), b"first".to_vec()))));
-    connection.challenge(b"salt");
-    connection.receive(&message(b'p', b"proof"));
-    assert_eq!(connection.next_demand(), Ok(Some(Demand::Prove(b"proof".to_vec()))));
-    connection.let_in(b"v");
-    let wanted = [message(b'R', b"\0\0\0\x0bsalt"), message(b'R', b"\0\0\0\x0cv"), message(b'R', &[0; 4])].concat();
-    assert!(connection.output().starts_with(&wanted) && connection.output().ends_with(&message(b'Z', b"I")));
-    let mut hasty = stranger();
-    hasty.receive(&message(b'Q', b"SELECT 1\0"));
-    assert!(hasty.next_demand().is_err());
-    let mut wrong = stranger();
-    wrong.turn_away();
-    assert!(wrong.is_ended() && wrong.output().starts_with(b"E"));
+fn only_the_right_password_creates_a_connection() {
+    assert!(matches!(log_in("secret"), Progress::Ready(connection) if connection.user() == Some("ann")));
+    assert!(matches!(log_in("guess"), Progress::Rejected));
+    for kind in *b"QSPX" {
+        let (handshake, _) = pending(Handshake::new((1, 0), Some(&Ann), false), STARTUP);
+        assert!(handshake.receive(&message(kind, b"\0"), &mut Vec::new()).is_err(), "{}", char::from(kind));
+    }
 }
 
 #[test]
 fn a_client_may_ask_for_encryption_once() {
-    const ASKS: [u8; 8] = [0, 0, 0, 8, 4, 210, 22, 47];
-    let mut connection = Connection::new((1, 0), false).with_tls();
-    connection.receive(&ASKS);
-    assert_eq!(connection.next_demand(), Ok(Some(Demand::Encrypt)));
-    assert_eq!(*connection.output(), b"S");
-    connection.receive(&ASKS);
-    assert_eq!(connection.next_demand(), Ok(None));
-    assert_eq!(*connection.output(), b"SN");
+    let mut output = Vec::new();
+    let progress = Handshake::new((1, 0), None, true).receive(&SSL_REQUEST, &mut output);
+    let Ok(Progress::Encrypt(handshake)) = progress else { panic!("TLS is offered") };
+    assert_eq!((output, pending(handshake, &SSL_REQUEST).1), (b"S".to_vec(), b"N".to_vec()));
     // Bytes that came in clear text must not count as encrypted.
-    let mut hasty = Connection::new((1, 0), false).with_tls();
-    hasty.receive(&[&ASKS[..], &[0]].concat());
-    assert!(hasty.next_demand().is_err());
+    assert!(Handshake::new((1, 0), None, true).receive(&[&SSL_REQUEST[..], &[0]].concat(), &mut Vec::new()).is_err());
 }
 
 #[test]
-fn what_is_no_client_is_cut_off() {
-    let mut connection = Connection::new((1, 0), false);
-    connection.receive(b"GET / HTTP/1.1\r\n\r\n");
-    assert!(connection.next_demand().is_err());
-    assert_eq!(with_parameters("a $2 $1", |at| Some(at.to_string())), "a 1 0");
+fn another_protocol_is_rejected() {
+    assert!(Handshake::new((1, 0), None, false).receive(b"GET / HTTP/1.1\r\n\r\n", &mut Vec::new()).is_err());
+}
+
+#[test]
+fn parameter_numbers_and_sizes_are_limited() {
+    assert_eq!(with_parameters("a $2 $1", |at| Some(at.to_string())).as_deref(), Some("a 1 0"));
+    assert_eq!(with_parameters("$1 $1 $1", |_| Some("x".repeat(400_000))), None);
+    let mut connection = connected();
+    connection.receive(&message(b'P', b"\0SELECT $40000\0\0\0"));
+    connection.receive(&message(b'D', b"S\0"));
+    assert_eq!(connection.next_demand(), Ok(None));
+    assert!(String::from_utf8_lossy(connection.output()).contains("54023"));
+}
+
+/// Runs a query on a stack of the size that the service has. Returns the row count or the error code.
+fn outcome(text: String) -> Result<usize, &'static str> {
+    let run = move || {
+        let catalog = Catalog::new(Vec::new(), "test", "test");
+        let rows = Query::new(&text, &catalog).and_then(|query| query.run(&catalog, Vec::new()));
+        rows.map(|rows| rows.len()).map_err(|refusal| refusal.code)
+    };
+    std::thread::Builder::new().stack_size(8 << 20).spawn(run).expect("a thread").join().expect("no panic")
+}
+
+#[test]
+fn every_kind_of_nesting_runs_up_to_its_limit_and_is_rejected_beyond() {
+    let chained = |count: usize| {
+        let queries: String = (1..=count).map(|at| format!(", q{at} AS (SELECT * FROM q{})", at - 1)).collect();
+        format!("WITH q0 AS (SELECT 1 AS n){queries} SELECT * FROM q{count}")
+    };
+    let shapes: [&dyn Fn(usize) -> String; 6] = [
+        &|count| format!("SELECT 1{}", " + 1".repeat(count)),
+        &|count| format!("SELECT 1 WHERE true{}", " AND true".repeat(count)),
+        &|count| format!("SELECT 1{}", "::int".repeat(count)),
+        &|count| format!("SELECT 1, 2{}", " UNION SELECT 1, 2".repeat(count)),
+        &|count| format!("SELECT 1 FROM (SELECT 1) t{}", ", (SELECT 1) t".repeat(count)),
+        &chained,
+    ];
+    for shape in shapes {
+        let outcomes = [30, 100, 190, 390, 500].map(|count| outcome(shape(count)));
+        assert!(outcomes.iter().all(|outcome| matches!(outcome, Ok(1) | Err("54001"))), "{}: {outcomes:?}", shape(2));
+        assert_eq!((outcomes[0], outcomes[4]), (Ok(1), Err("54001")), "{}", shape(2));
+    }
+    assert_eq!(outcome(format!("SELECT 1 WHERE 1 IN (1{})", ", 2".repeat(10_000))), Ok(1), "a list is flat");
+}
+
+#[test]
+fn values_and_arguments_are_limited() {
+    for (text, expected) in [
+        ("SELECT * FROM generate_series(1, 1000)", Ok(1000)),
+        ("SELECT * FROM generate_series(1, 5000000)", Err("54000")),
+        ("SELECT ARRAY[ARRAY[ARRAY[ARRAY[ARRAY[ARRAY[ARRAY[1]]]]]]]", Err("54000")),
+        ("SELECT replace('a')", Err("42883")),
+        ("VALUES (1, 2), (1)", Err("42601")),
+    ] {
+        assert_eq!(outcome(text.to_owned()), expected, "{text}");
+    }
 }

@@ -14,3 +14,9 @@ pub const UNCLEANABLE: u32 = 10_001;
 /// a ListOffsets request and of its response: a question of a group's coordinator to the partition's leader, and the
 /// answer. docs/internals/groups.md has the fields of the JSON.
 pub const GROUP_LAG: u32 = 10_002;
+
+/// The identity that a connection's requests are authorized as, in ApiVersions. The text is `HOST TYPE:NAME`.
+///
+/// An empty value in the request queries it. Any other value sets it, which requires CLUSTER_ACTION, like an Envelope
+/// request (KIP-590). The response has the identity from then on.
+pub const IDENTITY: u32 = 10_003;

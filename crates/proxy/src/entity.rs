@@ -7,7 +7,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use schemas::avro::Form;
 use schemas::data::Reader;
-use schemas::registry::{Change, NewSchema, WhichVersion};
+use schemas::registry::{Change, NewSchema, State, WhichVersion};
 use schemas::rest::Needed;
 use schemas::{Schema, SchemaType, wire};
 use serde_json::{Value, json};
@@ -102,18 +102,28 @@ pub(crate) struct Wanted<'a> {
     pub(crate) version: Option<i32>,
 }
 
+fn known(state: &State, subject: &str, which: WhichVersion) -> Result<Known, Failure> {
+    let version = state.version(subject, which, false)?;
+    let schema = Arc::new(state.schema(version)?);
+    Ok(Known { subject: subject.to_owned(), id: version.id, version: version.version, kind: version.kind, schema })
+}
+
 impl Proxy {
     /// Finds a schema, or registers it. Without any other word it is the subject's latest.
     pub(crate) async fn schema(&self, from: IpAddr, subject: &str, wanted: &Wanted<'_>) -> Result<Known, Failure> {
         let schemas = self.schemas().await;
         let subject = wanted.subject.unwrap_or(subject).to_owned();
         let operation = if wanted.text.is_some() { Operation::Write } else { Operation::Describe };
-        self.user.check(from, &Needed::on_subject(operation, &subject)).await?;
+        let state = schemas.read().await?;
+        let mut needed = Needed::on_subject(&state, operation, &subject);
+        if let (None, Some(id)) = (wanted.text, wanted.id) {
+            needed.extend(Needed::on_any(&state.subjects_with(id, Some(&subject))));
+        }
+        self.user.check(from, &needed).await?;
         if let Some(text) = wanted.text {
             let kind = wanted.kind.unwrap_or(SchemaType::Avro);
             let schema =
                 NewSchema { text: text.to_owned(), kind: Some(kind.name().to_owned()), ..NewSchema::default() };
-            let state = schemas.read().await?;
             if state.parse(kind, text, &[]).is_err() {
                 let what = format!("Error when parsing raw schema. format = {}, schema = {text}", kind.name());
                 return Err(Failure::new(42205, format!("Invalid schema: {what}")));
@@ -129,24 +139,17 @@ impl Proxy {
                 };
                 schemas.change(change).await.map_err(refused)?;
             }
-            let found = schemas.read().await?.look_up(&subject, &schema, false, false)?;
+            let state = schemas.read().await?;
+            let found = state.look_up(&subject, &schema, false, false)?;
             let version = found["version"].as_i64().and_then(|version| i32::try_from(version).ok());
-            return self.version(&subject, version.map_or(WhichVersion::Latest, WhichVersion::Number)).await;
+            return known(&state, &subject, version.map_or(WhichVersion::Latest, WhichVersion::Number));
         }
         if let Some(id) = wanted.id {
-            let state = schemas.read().await?;
             let version = state.by_id(id, Some(&subject))?;
             let schema = Arc::new(state.schema(version)?);
             return Ok(Known { subject, id, version: version.version, kind: version.kind, schema });
         }
-        self.version(&subject, wanted.version.map_or(WhichVersion::Latest, WhichVersion::Number)).await
-    }
-
-    async fn version(&self, subject: &str, which: WhichVersion) -> Result<Known, Failure> {
-        let state = self.schemas().await.read().await?;
-        let version = state.version(subject, which, false)?;
-        let schema = Arc::new(state.schema(version)?);
-        Ok(Known { subject: subject.to_owned(), id: version.id, version: version.version, kind: version.kind, schema })
+        known(&state, &subject, wanted.version.map_or(WhichVersion::Latest, WhichVersion::Number))
     }
 
     /// Bytes of a record as JSON in the format of a consumer.

@@ -30,7 +30,7 @@ use tokio::sync::{Mutex, OnceCell};
 pub async fn serve(listener: Listener, cluster: Cluster, entrance: Entrance) -> std::io::Error {
     const SERVICE: &str = "thalweg-rest-proxy";
     let address = listener.address().to_string();
-    let users = Users::new(SERVICE, entrance, &listener);
+    let users = Users::new(SERVICE, "RestProxy", entrance, &listener);
     let client = registry::connect(cluster, SERVICE).await;
     let known = Rc::new(Known { client, schemas: OnceCell::new(), reader: Mutex::default(), address });
     let service = Rc::new(Service { users, known, proxies: RefCell::default() });

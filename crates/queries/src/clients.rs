@@ -9,24 +9,25 @@ mod tables;
 mod words;
 
 use crate::error::Error;
+use crate::permissions::User;
 use crate::session::Session;
-use base::SeededRng;
 use http_server::Stream;
-use login::Guest;
-pub use login::PostgresUsers;
+use login::Opened;
 use net::TlsServer;
 use postgres::{Catalog, Column, Connection, Datum, Demand, Key, Kind};
+use security::Accounts;
 use sql::Outcome;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
-use std::rc::Rc;
+use std::io;
+use std::net::IpAddr;
+use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 use tables::{Declared, Table};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::{TcpListener, TcpStream};
 use tokio::sync::{Notify, Semaphore};
-use tokio::time::{Instant, timeout_at};
 use words::Words;
 
 /// More clients wait until another one has gone.
@@ -35,103 +36,81 @@ const CLIENTS_MAX: usize = 100;
 /// A client has so long to log in (`authentication_timeout`).
 const LOGIN_MAX: Duration = Duration::from_secs(60);
 
-/// The clients that wait for something, by the keys that cancel it.
-type Waiting = Rc<RefCell<BTreeMap<Key, Rc<Notify>>>>;
+/// The pause after a failed accept(2), for example while the process has no free file descriptor.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Answers clients of Postgres until the listener fails. With `users` they have to log in, and with `tls` they may ask
-/// for it. Must run inside a `LocalSet`.
+/// The state that all connections share.
+struct Server {
+    session: Session,
+    accounts: Option<Arc<dyn Accounts + Send + Sync>>,
+    tls: Option<Arc<TlsServer>>,
+    /// Cancels the running statement of an authenticated session, by its key.
+    cancellations: RefCell<BTreeMap<Key, Weak<Notify>>>,
+}
+
+/// Serves Postgres clients. With `accounts` they must authenticate, and with `tls` they can request TLS. Returns only
+/// if the listener cannot be used. Must run inside a `LocalSet`.
 pub async fn answer_postgres(
     listener: std::net::TcpListener,
     session: Session,
-    users: Option<Arc<dyn PostgresUsers>>,
+    accounts: Option<Arc<dyn Accounts + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
-) -> std::io::Error {
+) -> io::Error {
     let listener = match TcpListener::from_std(listener) {
         Ok(listener) => listener,
         Err(error) => return error,
     };
-    let (places, waiting) = (Arc::new(Semaphore::new(CLIENTS_MAX)), Waiting::default());
-    let mut secrets = SeededRng::new(crate::time::now_millis().unsigned_abs());
-    for number in 1.. {
-        let place = places.clone().acquire_owned().await.expect("the semaphore is never closed");
-        let (stream, from) = match listener.accept().await {
+    let server = Rc::new(Server { session, accounts, tls, cancellations: RefCell::default() });
+    let slots = Arc::new(Semaphore::new(CLIENTS_MAX));
+    loop {
+        let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
+        let (stream, host) = match listener.accept().await {
             Ok((stream, from)) => (stream, from.ip().to_canonical()),
-            Err(error) => return error,
-        };
-        let key = (number, secrets.next_u64() as i32);
-        let cancelled = Rc::new(Notify::new());
-        waiting.borrow_mut().insert(key, Rc::clone(&cancelled));
-        let guest = users.clone().map(|users| Guest::new(users, from));
-        let client = Client { session: session.clone(), guest, catalog: None, timeout: None };
-        let (waiting, tls) = (Rc::clone(&waiting), tls.clone());
-        tokio::task::spawn_local(async move {
-            if let Err(error) = serve_one(client, (stream, tls), key, &cancelled, &waiting).await {
-                tracing::debug!(%error, "a client of Postgres has gone");
-            }
-            waiting.borrow_mut().remove(&key);
-            drop(place);
-        });
-    }
-    std::io::Error::other("there were too many clients")
-}
-
-async fn serve_one(
-    mut client: Client,
-    (stream, tls): (TcpStream, Option<Arc<TlsServer>>),
-    key: Key,
-    cancelled: &Notify,
-    waiting: &Waiting,
-) -> Result<(), std::io::Error> {
-    let (mut connection, mut bytes) = (Connection::new(key, client.guest.is_some()), vec![0; 16 * 1024]);
-    if tls.is_some() {
-        connection = connection.with_tls();
-    }
-    let (mut stream, deadline) = (Stream::begin(stream, None).await?, Instant::now() + LOGIN_MAX);
-    while !connection.is_ended() {
-        let length = match connection.is_known() {
-            true => stream.read(&mut bytes).await?,
-            // Strangers who say nothing must not keep the places of others.
-            false => timeout_at(deadline, stream.read(&mut bytes)).await??,
-        };
-        if length == 0 {
-            break;
-        }
-        connection.receive(&bytes[..length]);
-        while let Some(demand) = connection.next_demand().map_err(std::io::Error::other)? {
-            if let (Demand::Encrypt, Some(tls)) = (&demand, &tls) {
-                stream.write_all(connection.output()).await?;
-                connection.output().clear();
-                stream = timeout_at(deadline, stream.secured(Arc::clone(tls))).await??;
+            Err(error) => {
+                tracing::warn!(%error, "failed to accept a Postgres connection");
+                tokio::time::sleep(ACCEPT_BACKOFF).await;
                 continue;
             }
-            let is_script = matches!(demand, Demand::Script(_));
-            let is_cancelled = tokio::select! {
-                () = client.meet(demand, &mut connection) => false,
-                () = cancelled.notified() => true,
-            };
-            if is_cancelled {
-                connection.refuse("57014", "canceling statement due to user request", None);
-                if is_script {
-                    connection.ready();
-                }
+        };
+        let server = Rc::clone(&server);
+        tokio::task::spawn_local(async move {
+            if let Err(error) = server.serve(stream, host).await {
+                tracing::debug!(%error, "Postgres connection closed");
             }
-            stream.write_all(connection.output()).await?;
-            connection.output().clear();
-        }
-        if let Some(other) = connection.cancels().and_then(|key| waiting.borrow().get(&key).cloned()) {
-            other.notify_waiters();
-        }
-        stream.write_all(connection.output()).await?;
-        connection.output().clear();
+            drop(slot);
+        });
     }
-    Ok(())
+}
+
+impl Server {
+    async fn serve(&self, stream: TcpStream, host: IpAddr) -> io::Result<()> {
+        // The first half is shown as a process ID, which clients expect to be positive.
+        let [id, secret] = [net::random_bytes(), net::random_bytes()].map(i32::from_be_bytes);
+        let key = (id & i32::MAX, secret);
+        let accounts = self.accounts.as_deref().map(|accounts| accounts as &dyn Accounts);
+        match tokio::time::timeout(LOGIN_MAX, login::open(stream, key, accounts, self.tls.clone())).await?? {
+            Opened::Session(stream, connection) => {
+                let cancelled = Rc::new(Notify::new());
+                self.cancellations.borrow_mut().retain(|_, other| other.strong_count() > 0);
+                self.cancellations.borrow_mut().insert(key, Rc::downgrade(&cancelled));
+                let user = User { principal: format!("User:{}", connection.user().unwrap_or("ANONYMOUS")), host };
+                let client = Client { session: self.session.clone().for_user(user), catalog: None, timeout: None };
+                client.serve(stream, *connection, &cancelled).await
+            }
+            Opened::Cancel(key) => {
+                if let Some(cancelled) = self.cancellations.borrow().get(&key).and_then(Weak::upgrade) {
+                    cancelled.notify_waiters();
+                }
+                Ok(())
+            }
+            Opened::Closed => Ok(()),
+        }
+    }
 }
 
 /// A client of Postgres that is connected.
 struct Client {
     session: Session,
-    /// The one who has to log in; `None` where everybody may read everything.
-    guest: Option<Guest>,
     /// The catalogue, and the declarations that it describes.
     catalog: Option<(Declared, Rc<Catalog>)>,
     /// `statement_timeout`.
@@ -147,11 +126,34 @@ enum Answered {
 }
 
 impl Client {
+    async fn serve(mut self, mut stream: Stream, mut connection: Connection, cancelled: &Notify) -> io::Result<()> {
+        let mut bytes = vec![0; 16 * 1024];
+        loop {
+            while let Some(demand) = connection.next_demand().map_err(io::Error::other)? {
+                let is_script = matches!(demand, Demand::Script(_));
+                let is_cancelled = tokio::select! {
+                    () = self.meet(demand, &mut connection) => false,
+                    () = cancelled.notified() => true,
+                };
+                if is_cancelled {
+                    connection.refuse("57014", "canceling statement due to user request", None);
+                    if is_script {
+                        connection.ready();
+                    }
+                }
+                stream.write_all(&std::mem::take(connection.output())).await?;
+            }
+            stream.write_all(&std::mem::take(connection.output())).await?;
+            let length = if connection.is_ended() { 0 } else { stream.read(&mut bytes).await? };
+            if length == 0 {
+                return Ok(());
+            }
+            connection.receive(&bytes[..length]);
+        }
+    }
+
     async fn meet(&mut self, demand: Demand, connection: &mut Connection) {
         match demand {
-            Demand::Encrypt => unreachable!("only a client that is offered TLS asks for it"),
-            Demand::LogIn(user, message) => self.log_in(Some(user), &message, connection).await,
-            Demand::Prove(message) => self.log_in(None, &message, connection).await,
             Demand::Script(text) => {
                 let statements = sql::statements(&text);
                 if statements.is_empty() {
@@ -238,7 +240,7 @@ impl Client {
         }
         if let Some((name, query)) = words.declared() {
             let Table { columns, rows, .. } = self.table(query).await?;
-            connection.declare(&name, columns, rows);
+            connection.declare(&name, columns, rows)?;
             return Ok(Answered::Done("DECLARE CURSOR"));
         }
         if let Some((name, count)) = words.fetched() {
@@ -335,6 +337,7 @@ fn refuse(connection: &mut Connection, refused: &Refused, text: &str) {
             let place = text.get(..refused.at).map(|before| before.chars().count() + 1);
             connection.refuse(if refused.unsupported { "0A000" } else { "42601" }, &refused.message, place);
         }
+        Refused::Ours(Error::Forbidden(why)) => connection.refuse("42501", &format!("permission denied: {why}"), None),
         Refused::Ours(error) => connection.refuse("58000", &error.to_string(), None),
     }
 }

@@ -4,6 +4,7 @@ use crate::copies::Copies;
 use crate::error::Error;
 use crate::feed::Patience;
 use crate::kept::{Kept, KeptQuery};
+use crate::permissions::{Authorizer, Permissions, User};
 use crate::registered::Registered;
 use crate::running::{Queries, State};
 use crate::session::{OfEngine, Session};
@@ -32,6 +33,7 @@ pub(crate) struct Shared {
     pub(crate) cluster: Cluster,
     pub(crate) copies: Copies,
     registered: Arc<Registered>,
+    authorizer: Option<Arc<dyn Authorizer>>,
     /// None until the topic of statements was read once.
     kept: watch::Sender<Option<Arc<Kept>>>,
     states: Mutex<BTreeMap<String, watch::Receiver<State>>>,
@@ -40,6 +42,11 @@ pub(crate) struct Shared {
 impl Shared {
     pub(crate) fn schemas(&self) -> Arc<dyn Schemas> {
         Arc::clone(&self.registered) as Arc<dyn Schemas>
+    }
+
+    /// Returns the permissions of `user`, or `None` if the cluster has no authorizer.
+    pub(crate) fn permissions(&self, user: User) -> Option<Permissions> {
+        Some(Permissions { user, authorizer: self.authorizer.clone()?, schemas: Arc::clone(&self.registered) })
     }
 
     pub(crate) fn publish(&self, kept: &Kept) {
@@ -83,11 +90,11 @@ pub struct Entry {
 
 impl Engine {
     /// Begins to run the queries of a cluster, which may come up later. `folder` is for state that a restart goes on
-    /// with.
+    /// with. Without an `authorizer`, every user has the permissions of the `cluster` connection.
     ///
     /// # Errors
     /// When nothing can be kept there, or the system gives no thread.
-    pub fn start(cluster: Cluster, folder: &Path) -> Result<Engine, Error> {
+    pub fn start(cluster: Cluster, folder: &Path, authorizer: Option<Arc<dyn Authorizer>>) -> Result<Engine, Error> {
         let home = Home::open(folder)?;
         let count = std::thread::available_parallelism().map_or(1, usize::from);
         let threads = Threads::start(count, &cluster).map_err(Error::said)?;
@@ -98,6 +105,7 @@ impl Engine {
         let shared = Arc::new(Shared {
             copies: Copies::new(home, threads.spawner(), threads.stopped())?,
             registered: Arc::new(Registered::new(cluster.clone())),
+            authorizer,
             cluster,
             kept: watch::Sender::new(None),
             states: Mutex::default(),
@@ -202,7 +210,10 @@ async fn adjust(shared: &Shared, queries: &mut Queries, running: &mut BTreeMap<S
             // The new version of a query keeps the offsets and the state of the old one.
             queries.stop(id).await;
             match query.plan(&shared.schemas()) {
-                Ok(plan) => queries.start(id, &query.application, plan, query.is_paused).await,
+                Ok(plan) => {
+                    let author = query.author.clone().and_then(|author| shared.permissions(author));
+                    queries.start_as(author, id, &query.application, plan, query.is_paused).await;
+                }
                 Err(error) => queries.refuse(id, &query.application, &error),
             }
         }

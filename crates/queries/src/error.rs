@@ -14,6 +14,9 @@ pub enum Error {
     /// A query that writes a topic cannot go on.
     #[error(transparent)]
     Streams(#[from] streams::Error),
+    /// The user lacks a permission.
+    #[error("{0}")]
+    Forbidden(String),
     /// Anything else.
     #[error("{0}")]
     Said(String),

@@ -5,11 +5,13 @@
 //! | `source/NAME` | a stream or table, as the statement that declares it |
 //! | `type/NAME` | a type, likewise |
 //! | `query/ID` | a query that runs, with all that its plan is made of |
+//! | `owner/KEY` | the principal that created the source or type under `KEY` |
 //!
 //! Each record stands for itself, so that the topic can be compacted, and no later statement or version changes how a
 //! running query keeps its state.
 
 use crate::error::Error;
+use crate::permissions::User;
 use crate::time::now_millis;
 use serde::{Deserialize, Serialize};
 use sql::{Catalog, Outcome, Persistent, Schemas};
@@ -41,6 +43,9 @@ pub struct KeptQuery {
     pub begun_ms: i64,
     /// Whether it rests.
     pub is_paused: bool,
+    /// The user whose permissions the query runs with; `None` if it was created without an authorizer.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub author: Option<User>,
     /// The sources that it reads, and its types, as they were when it was begun.
     declarations: Vec<String>,
     settings: BTreeMap<String, String>,
@@ -52,6 +57,7 @@ pub struct KeptQuery {
 pub(crate) struct Beginning {
     pub(crate) id: String,
     pub(crate) application: String,
+    pub(crate) author: Option<User>,
 }
 
 impl KeptQuery {
@@ -62,7 +68,7 @@ impl KeptQuery {
         query: &Persistent,
         catalog: &Catalog,
     ) -> Result<KeptQuery, Error> {
-        let Beginning { id, application } = beginning;
+        let Beginning { id, application, author } = beginning;
         let sources = query.sources();
         let types = catalog.types().map(|(_, declaration)| declaration);
         let mut declarations: Vec<String> = types.chain(sources.iter().map(|source| source.declaration())).collect();
@@ -79,6 +85,7 @@ impl KeptQuery {
             application,
             begun_ms: now_millis(),
             is_paused: false,
+            author,
             declarations,
             settings: catalog.settings().clone(),
             layout: query.layout().map_err(Error::said)?,
@@ -136,11 +143,32 @@ impl KeptQuery {
 pub(crate) struct Kept {
     pub(crate) catalog: Catalog,
     pub(crate) queries: BTreeMap<String, Arc<KeptQuery>>,
+    /// The principals that created sources and types, by record key.
+    pub(crate) owners: BTreeMap<String, String>,
 }
 
 impl Kept {
     pub(crate) fn new(schemas: Arc<dyn Schemas>) -> Kept {
-        Kept { catalog: Catalog::new(now_millis).with_schemas(schemas), queries: BTreeMap::new() }
+        let catalog = Catalog::new(now_millis).with_schemas(schemas);
+        Kept { catalog, queries: BTreeMap::new(), owners: BTreeMap::new() }
+    }
+
+    /// Returns whether a source, type or query is stored under the record `key`.
+    pub(crate) fn contains(&self, key: &str) -> bool {
+        match key.split_once('/') {
+            Some(("source", name)) => self.catalog.source(name).is_some(),
+            Some(("type", name)) => self.catalog.types().any(|(known, _)| known == name),
+            Some(("query", id)) => self.queries.contains_key(id),
+            _ => false,
+        }
+    }
+
+    /// Returns the principal that created what is stored under the record `key`.
+    pub(crate) fn owner(&self, key: &str) -> Option<&str> {
+        match key.strip_prefix("query/") {
+            Some(id) => Some(&self.queries.get(id)?.author.as_ref()?.principal),
+            None => self.owners.get(key).map(String::as_str),
+        }
     }
 
     /// Takes over a record. One that a later version has written may mean nothing here, and is left out with a word.
@@ -167,6 +195,13 @@ impl Kept {
                 }
                 Err(error) => Err(error.to_string()),
             },
+            Some(("owner", owned)) => {
+                match value {
+                    Some(principal) => self.owners.insert(owned.to_owned(), principal.to_owned()),
+                    None => self.owners.remove(owned),
+                };
+                Ok(())
+            }
             _ => Err("its key is unknown".to_owned()),
         };
         if let Err(why) = outcome {
@@ -220,7 +255,7 @@ mod tests {
             "CREATE TABLE busy AS SELECT city, COUNT(*) AS n, MAX(CAST(at AS p)->x) AS x FROM rides GROUP BY city";
         let (made, outcome) = run(&mut catalog, statement);
         let Outcome::Persistent(query) = outcome else { panic!("it writes a topic") };
-        let beginning = Beginning { id: "CTAS_BUSY_1".to_owned(), application: "sql-busy".to_owned() };
+        let beginning = Beginning { id: "CTAS_BUSY_1".to_owned(), application: "sql-busy".to_owned(), author: None };
         let kept = KeptQuery::new(beginning, statement, &query, &catalog).expect("a query");
         records.extend(made.into_iter().chain([kept.record()]));
         records.extend(run(&mut catalog, "ALTER STREAM rides ADD COLUMN more INT").0);

@@ -138,7 +138,7 @@ impl Registered {
         Registered { follower: Follower::new(cluster), cache: Mutex::default() }
     }
 
-    fn state(&self) -> Result<State, String> {
+    pub(crate) fn state(&self) -> Result<State, String> {
         self.follower.read().map_err(|why| unreadable(&why))
     }
 }

@@ -1,7 +1,6 @@
 //! ksqlDB's REST API: `/ksql` for statements, `/query-stream` and `/query` for answers, `/info` and `/healthcheck`.
 //!
-//! The shapes are those of its public documentation. A user's rights are those that he has in the cluster: he reads the
-//! topics that he may read, and changes declarations where he may alter the cluster.
+//! The shapes are those of its public documentation. Each statement is authorized with the ACLs of its user.
 
 mod entities;
 mod rows;
@@ -10,12 +9,10 @@ use crate::engine::Entry;
 use crate::error::Error;
 use crate::feed::Sink;
 use crate::session::Session;
-use authorizer::Operation;
 use client::Client;
 use http_server::{Body, Listener, Request, Response};
 use registry::{Entrance, User, Users};
 use rows::{Form, Rows};
-use schemas::rest::{Needed, Of};
 use serde_json::{Value as Json, json};
 use sql::{Answer, Outcome};
 use std::cell::{Cell, RefCell};
@@ -38,7 +35,7 @@ const VERSION: &str = "0.29.0";
 /// Serves until the listener fails. Must run inside a `LocalSet`.
 pub async fn serve(listener: Listener, entry: Entry, entrance: Entrance) -> std::io::Error {
     const SERVICE: &str = "thalweg-sql";
-    let users = Users::new(SERVICE, entrance, &listener);
+    let users = Users::new(SERVICE, "Sql", entrance, &listener);
     let client = registry::connect(entry.cluster().clone(), SERVICE).await;
     let rest = Rc::new(Rest { users, client, entry, following: RefCell::default(), queries: Cell::new(0) });
     http_server::serve(listener, move |request| answer(Rc::clone(&rest), request)).await
@@ -48,8 +45,8 @@ struct Rest {
     users: Users,
     client: Client,
     entry: Entry,
-    /// Queries that follow their topics, by their ids. Each ends when its sender is gone.
-    following: RefCell<BTreeMap<String, oneshot::Sender<()>>>,
+    /// Push queries, by their user's principal and their ID. Each ends when its sender is dropped.
+    following: RefCell<BTreeMap<(String, String), oneshot::Sender<()>>>,
     /// How many there were.
     queries: Cell<u64>,
 }
@@ -75,14 +72,15 @@ impl Refusal {
             Error::Refused(refused) => refused.in_text(statement).to_string(),
             other => other.to_string(),
         };
+        let (status, code) = if matches!(error, Error::Forbidden(_)) { (403, FORBIDDEN) } else { (400, BAD_STATEMENT) };
         let body = json!({
             "@type": "statement_error",
-            "error_code": BAD_STATEMENT,
+            "error_code": code,
             "message": message,
             "statementText": statement,
             "entities": done,
         });
-        Refusal { status: 400, body }
+        Refusal { status, body }
     }
 }
 
@@ -116,7 +114,7 @@ async fn answer(rest: Rc<Rest>, mut request: Request) -> Response {
             let form = if is_json { Form::Array } else { Form::Lines };
             Rc::clone(&rest).query(asker, &body, form).await
         }
-        ("POST", "/close-query") => rest.close(&body),
+        ("POST", "/close-query") => rest.close(&asker, &body),
         _ => {
             let calls = "POST /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck";
             Err(Refusal::new(404, NOT_FOUND, format!("this is no call; there are {calls}")))
@@ -184,30 +182,20 @@ impl Rest {
         reply(if is_healthy { 200 } else { 503 }, &body)
     }
 
-    fn session(&self, (user, _): &Asker) -> Session {
-        self.entry.session(user.client().unwrap_or(&self.client).clone())
-    }
-
-    /// Checks a right of a user where not he himself asks the brokers, but the engine.
-    async fn check(&self, (user, from): &Asker, operation: Operation, of: Of) -> Result<(), Refusal> {
-        let needed = Needed { operation, any_of: vec![of] };
-        user.check(*from, &needed).await.map_err(|refusal| Refusal::new(403, FORBIDDEN, refusal.message))
+    fn session(&self, (user, host): &Asker) -> Session {
+        let session = self.entry.session(user.client().unwrap_or(&self.client).clone());
+        session.for_user(crate::User { principal: user.to_string(), host: *host })
     }
 
     /// `POST /ksql`: statements one after the other, until one is refused.
     async fn statements(&self, asker: &Asker, body: &[u8]) -> Result<Response, Refusal> {
         let asked = Asked::read(body)?;
-        self.check(asker, Operation::Describe, Of::Cluster).await?;
         let mut session = self.session(asker);
         asked.set(&mut session);
         let mut done = Vec::new();
         for (_, statement) in sql::statements(&asked.statement) {
             let statement = statement.trim();
-            let is_change = sql::is_change(statement);
-            if is_change {
-                self.check(asker, Operation::Alter, Of::Cluster).await?;
-            }
-            match run(&mut session, statement, is_change).await {
+            match run(&mut session, statement).await {
                 Ok(entity) => done.extend(entity),
                 Err(error) => return Err(Refusal::of_statement(&error, statement, done)),
             }
@@ -223,10 +211,7 @@ impl Rest {
         let refused = |error: &Error| Refusal::of_statement(error, &asked.statement, Vec::new());
         match session.execute(&asked.statement).await.map_err(|error| refused(&error))? {
             Outcome::Answer(answer) => {
-                for topic in answer.topics() {
-                    self.check(&asker, Operation::Read, Of::Topic(topic)).await?;
-                }
-                self.follow(session, answer, form).await.map_err(|error| refused(&error))
+                self.follow(&asker, session, answer, form).await.map_err(|error| refused(&error))
             }
             Outcome::Row { columns, row } => {
                 let (mut rows, response) = Rows::new(form, &columns, None);
@@ -237,17 +222,22 @@ impl Rest {
             Outcome::Print { topic, from_beginning, limit } => {
                 let printed = session.print(&topic, from_beginning, limit).await;
                 let (session, answer) = printed.map_err(|error| refused(&error))?;
-                for topic in answer.topics() {
-                    self.check(&asker, Operation::Read, Of::Topic(topic)).await?;
-                }
-                self.follow(session, answer, form).await.map_err(|error| refused(&error))
+                self.follow(&asker, session, answer, form).await.map_err(|error| refused(&error))
             }
             _ => Err(refused(&Error::said("only SELECT and PRINT give rows; other statements go to POST /ksql"))),
         }
     }
 
     /// Sends rows for as long as there are some, and somebody reads them. Gives the response once it has begun.
-    async fn follow(self: Rc<Self>, session: Session, answer: Arc<Answer>, form: Form) -> Result<Response, Error> {
+    async fn follow(
+        self: Rc<Self>,
+        (user, _): &Asker,
+        session: Session,
+        answer: Arc<Answer>,
+        form: Form,
+    ) -> Result<Response, Error> {
+        session.authorize(&answer)?;
+        let principal = user.to_string();
         let id = answer.follows.then(|| {
             self.queries.set(self.queries.get() + 1);
             format!("transient_{}", self.queries.get())
@@ -257,7 +247,7 @@ impl Rest {
         rows.tell_when_begun(begun);
         let (close, closed) = oneshot::channel::<()>();
         if let Some(id) = &id {
-            self.following.borrow_mut().insert(id.clone(), close);
+            self.following.borrow_mut().insert((principal.clone(), id.clone()), close);
             // Its reader may wait long for the first row, and gets the head before.
             rows.flush().await?;
         }
@@ -272,8 +262,8 @@ impl Rest {
             if let Err(error) = rows.finish(answered, is_cut).await {
                 tracing::debug!(%error, "the reader of a query has gone");
             }
-            if let Some(id) = &id {
-                self.following.borrow_mut().remove(id);
+            if let Some(id) = id {
+                self.following.borrow_mut().remove(&(principal, id));
             }
         });
         match begins.await {
@@ -283,10 +273,10 @@ impl Rest {
     }
 
     /// `POST /close-query`: ends a query that follows its topics.
-    fn close(&self, body: &[u8]) -> Result<Response, Refusal> {
+    fn close(&self, (user, _): &Asker, body: &[u8]) -> Result<Response, Refusal> {
         let id = serde_json::from_slice::<Json>(body).ok().and_then(|body| body["queryId"].as_str().map(str::to_owned));
         let id = id.ok_or_else(|| Refusal::new(400, BAD_REQUEST, "the body names a query: {\"queryId\": \"..\"}"))?;
-        match self.following.borrow_mut().remove(&id) {
+        match self.following.borrow_mut().remove(&(user.to_string(), id.clone())) {
             Some(_) => Ok(reply(200, &json!({}))),
             None => Err(Refusal::new(400, BAD_REQUEST, format!("no query {id} is at work"))),
         }
@@ -294,8 +284,8 @@ impl Rest {
 }
 
 /// Runs a statement of `/ksql`; `None` where there is nothing to say.
-async fn run(session: &mut Session, statement: &str, is_change: bool) -> Result<Option<Json>, Error> {
-    if is_change {
+async fn run(session: &mut Session, statement: &str) -> Result<Option<Json>, Error> {
+    if sql::is_change(statement) {
         return Ok(Some(entities::changed(&session.change(statement).await?, statement)));
     }
     match session.execute(statement).await? {

@@ -2,6 +2,7 @@
 //! one has read says nothing about another. They share a few threads.
 
 use crate::error::Error;
+use crate::permissions::{Permissions, RECHECK_INTERVAL};
 use crate::threads::{Spawner, Threads};
 use client::{Admin, Client};
 use registry::Cluster;
@@ -122,13 +123,28 @@ impl Queries {
 
     /// Begins a query, or goes on where the last one with its application ended.
     pub async fn start(&mut self, id: &str, application: &str, query: Arc<Persistent>, is_paused: bool) {
+        self.start_as(None, id, application, query, is_paused).await;
+    }
+
+    /// Starts a query that runs only while its `author` has the permissions for it.
+    pub(crate) async fn start_as(
+        &mut self,
+        author: Option<Permissions>,
+        id: &str,
+        application: &str,
+        query: Arc<Persistent>,
+        is_paused: bool,
+    ) {
+        let mut options = self.options.clone();
+        options.replication_factor = query.into.topic_settings.replicas.or(options.replication_factor);
         let wish = watch::Sender::new(if is_paused { Wish::Pause } else { Wish::Run });
         let (state, states) = watch::channel(if is_paused { State::Paused } else { State::Running });
         let work = Work {
             id: id.to_owned(),
             application: application.to_owned(),
             query: Arc::clone(&query),
-            options: self.options.clone(),
+            options,
+            author,
             report: Arc::clone(&self.report),
             retries: self.retries,
             wish: wish.subscribe(),
@@ -265,6 +281,7 @@ struct Work {
     application: String,
     query: Arc<Persistent>,
     options: Options,
+    author: Option<Permissions>,
     report: Report,
     retries: bool,
     wish: watch::Receiver<Wish>,
@@ -277,7 +294,6 @@ impl Work {
         loop {
             let begun = Instant::now();
             let Err(error) = self.attempt(client.clone()).await else { break };
-            let error = Error::from(error);
             (self.report)(&self.id, &error);
             self.state.send_replace(State::Failed(error.to_string()));
             if wish.borrow_and_update().ends() {
@@ -302,10 +318,32 @@ impl Work {
     }
 
     /// Runs it until it is told to end.
-    async fn attempt(&self, client: Client) -> Result<(), streams::Error> {
+    async fn attempt(&self, client: Client) -> Result<(), Error> {
+        self.authorize()?;
         let app = App::new(&self.application, |builder| self.query.define(builder), self.options.clone())?;
-        let handle = app.handle();
-        app.run_beside_others(client, self.steer(handle)).await
+        let (handle, mut revoked) = (app.handle(), None);
+        let until = async {
+            tokio::select! {
+                () = self.steer(handle) => {}
+                error = self.revocation(), if self.author.is_some() => revoked = Some(error),
+            }
+        };
+        app.run_beside_others(client, until).await?;
+        revoked.map_or(Ok(()), Err)
+    }
+
+    fn authorize(&self) -> Result<(), Error> {
+        self.author.as_ref().map_or(Ok(()), |author| author.require_to_run(&self.query))
+    }
+
+    /// Waits until the author has lost a permission that the query needs.
+    async fn revocation(&self) -> Error {
+        loop {
+            tokio::time::sleep(RECHECK_INTERVAL).await;
+            if let Err(error) = self.authorize() {
+                return error;
+            }
+        }
     }
 
     /// Tells the application what is wished, and returns when it is to end.

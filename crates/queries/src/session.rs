@@ -5,12 +5,17 @@ use crate::engine::Shared;
 use crate::error::Error;
 use crate::feed::{self, Feed, Patience, Sink};
 use crate::kept::{Kept, KeptQuery};
+use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
 use crate::registered::{Registrar, RemoteRegistry};
 use crate::running::State;
 use crate::statements::{Ask, Changed};
 use crate::time::now_millis;
-use client::{Admin, Client, NewTopic, Producer, ProducerOptions, ToSend, TopicMetadata};
-use sql::{Answer, Catalog, Event, Headers, Inserted, Local, Needed, Outcome, Persistent, Source, Value};
+use crate::topics::Topics;
+use authorizer::{Operation, Resource};
+use client::{Admin, Client, Producer, ProducerOptions, ToSend, TopicMetadata};
+use sql::{
+    Answer, Catalog, Event, Headers, Inserted, Local, Needed, Outcome, Persistent, Source, TopicSettings, Value,
+};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::time::Duration;
@@ -31,21 +36,14 @@ pub struct Session {
     /// How long answers wait.
     pub patience: Patience,
     engine: Option<OfEngine>,
-    /// The topics that its user may know of; `None` for all.
-    sight: Option<Sight>,
+    /// `None` if `client` alone limits what the user can do.
+    permissions: Option<Permissions>,
     /// `None` where the schemas are those of the cluster.
     registry: Option<Arc<RemoteRegistry>>,
 }
 
 /// Rows that stand for a list in another query are all in memory.
 const INNER_ROWS_MAX: usize = 1_000_000;
-
-/// Whether somebody may know of a topic.
-#[derive(Clone)]
-pub(crate) struct Sight(pub(crate) Arc<dyn Fn(&str) -> bool + Send + Sync>);
-
-/// After this time a session sees changes of its user's rights.
-const SIGHT_HOLDS: Duration = Duration::from_secs(5);
 
 /// An engine as its sessions see it.
 #[derive(Clone)]
@@ -62,7 +60,7 @@ impl Session {
     /// In a program of its own, which alone knows the declarations.
     #[must_use]
     pub fn new(client: Client, catalog: Catalog, patience: Patience) -> Session {
-        Session { catalog, client, patience, engine: None, sight: None, registry: None }
+        Session { catalog, client, patience, engine: None, permissions: None, registry: None }
     }
 
     /// The same with the schemas of a registry at an address, for the streams and tables that are declared from now on.
@@ -72,20 +70,23 @@ impl Session {
         Session { catalog: self.catalog.with_schemas(registry.clone()), registry: Some(registry), ..self }
     }
 
-    fn registrar(&self) -> Registrar<'_> {
-        self.registry.as_deref().map_or(Registrar::Cluster(&self.client), Registrar::Remote)
+    fn topics(&self) -> Topics<'_> {
+        let registrar = self.registry.as_deref().map_or(Registrar::Cluster(&self.client), Registrar::Remote);
+        Topics { client: &self.client, registrar, permissions: self.permissions.as_ref() }
     }
 
     pub(crate) fn of_engine(client: Client, catalog: Catalog, patience: Patience, engine: OfEngine) -> Session {
-        Session { catalog, client, patience, engine: Some(engine), sight: None, registry: None }
+        Session { catalog, client, patience, engine: Some(engine), permissions: None, registry: None }
     }
 
     /// The queries that the cluster keeps, and how they are.
     pub(crate) async fn queries(&self) -> Vec<(Arc<KeptQuery>, State)> {
-        match &self.engine {
-            Some(engine) => engine.shared.queries().await,
-            None => Vec::new(),
+        let Some(engine) = &self.engine else { return Vec::new() };
+        let mut queries = engine.shared.queries().await;
+        if let Some(permissions) = &self.permissions {
+            queries.retain(|(query, _)| permissions.allows(Operation::Describe, Resource::topic(&query.topic)));
         }
+        queries
     }
 
     /// Understands a statement. A source that nobody has declared may be a topic, whose columns are guessed then.
@@ -97,8 +98,7 @@ impl Session {
         loop {
             match self.catalog.execute(statement) {
                 Err(refused) => match &refused.missing {
-                    // The columns of a topic are for those alone who may read it.
-                    Some(name) if self.sight.is_none() && guess(&mut self.catalog, &self.client, name).await? => {}
+                    Some(name) if guess(&mut self.catalog, &self.client, self.permissions.as_ref(), name).await? => {}
                     _ => return Err(refused.into()),
                 },
                 outcome => return Ok(outcome?),
@@ -110,15 +110,13 @@ impl Session {
     pub(crate) async fn refresh(&mut self) {
         let Some(engine) = &mut self.engine else { return };
         let kept = engine.shared.kept().await;
-        let holds = |since: &Instant| self.sight.is_none() || since.elapsed() < SIGHT_HOLDS;
+        let holds = |since: &Instant| self.permissions.is_none() || since.elapsed() < RECHECK_INTERVAL;
         if engine.known.as_ref().is_some_and(|(known, since)| Arc::ptr_eq(known, &kept) && holds(since)) {
             return;
         }
         self.catalog = kept.catalog.with_settings_of(&self.catalog);
-        if let Some(Sight(may_know)) = &self.sight {
-            let hidden = self.catalog.sources().filter(|source| !may_know(&source.topic));
-            let hidden: Vec<String> = hidden.map(|source| source.name.clone()).collect();
-            hidden.iter().for_each(|name| self.catalog.forget_source(name));
+        if let Some(permissions) = &self.permissions {
+            permissions.hide_sources(&mut self.catalog);
         }
         engine.known = Some((kept, Instant::now()));
         engine.version += 1;
@@ -129,12 +127,18 @@ impl Session {
         self.engine.as_ref().map(|engine| engine.version)
     }
 
-    /// Hides the streams and tables whose topics its user may not know of.
-    pub(crate) fn limit(&mut self, sight: Sight) {
-        self.sight = Some(sight);
+    /// Restricts the session to the permissions of `user`, if the engine has an authorizer.
+    pub(crate) fn for_user(mut self, user: User) -> Session {
         if let Some(engine) = &mut self.engine {
+            self.permissions = engine.shared.permissions(user);
             engine.known = None;
         }
+        self
+    }
+
+    /// Requires READ on every topic of a query.
+    pub(crate) fn authorize(&self, answer: &Answer) -> Result<(), Error> {
+        self.permissions.as_ref().map_or(Ok(()), |permissions| permissions.require_read(&answer.topics()))
     }
 
     /// Has the engine make the change of a statement, for all.
@@ -145,7 +149,8 @@ impl Session {
         let stopping = || Error::said("the engine is stopping");
         let engine = self.engine.as_ref().ok_or_else(|| Error::said("only an engine keeps statements"))?;
         let (reply, answer) = oneshot::channel();
-        let ask = Ask { statement: statement.to_owned(), session: self.catalog.clone(), reply };
+        let (session, permissions) = (self.catalog.clone(), self.permissions.clone());
+        let ask = Ask { statement: statement.to_owned(), session, permissions, reply };
         engine.asks.send(ask).await.map_err(|_| stopping())?;
         answer.await.map_err(|_| stopping())?
     }
@@ -155,6 +160,7 @@ impl Session {
     /// # Errors
     /// When topics cannot be read, or nobody takes the rows.
     pub async fn answer(&self, answer: &Arc<Answer>, rows: &mut impl Sink) -> Result<(), Error> {
+        self.authorize(answer)?;
         self.answer_closed(&self.close(answer).await?, rows).await
     }
 
@@ -206,7 +212,7 @@ impl Session {
         from_beginning: bool,
         limit: Option<usize>,
     ) -> Result<(Session, Arc<Answer>), Error> {
-        let mut session = Session { engine: None, sight: None, ..self.clone() };
+        let mut session = Session { engine: None, ..self.clone() };
         let found = find_topic(&self.client, topic).await?;
         let found = found.ok_or_else(|| Error::said(format!("there is no topic {topic}; SHOW TOPICS lists them")))?;
         let topic = &found.name;
@@ -239,12 +245,15 @@ impl Session {
         Ok(())
     }
 
-    /// Makes the topic of a stream or table that says how many partitions it has, unless it is there.
+    /// Creates or checks the topic of a stream or table whose statement has topic settings.
     ///
     /// # Errors
     /// When the cluster refuses it.
     pub async fn make_topic(&self, source: &Source) -> Result<(), Error> {
-        if source.partitions.is_some() { make_topic(&self.client, self.registrar(), source).await } else { Ok(()) }
+        if source.topic_settings == TopicSettings::default() {
+            return Ok(());
+        }
+        self.topics().prepare_declared(source).await
     }
 
     /// Makes the topic that a query writes, with as many partitions as the largest of its sources has.
@@ -252,7 +261,7 @@ impl Session {
     /// # Errors
     /// When the cluster refuses it, or a source is not there.
     pub async fn make_written_topic(&self, query: &Persistent) -> Result<(), Error> {
-        make_written_topic(&self.client, self.registrar(), query).await
+        self.topics().prepare_result(query).await
     }
 }
 
@@ -288,8 +297,19 @@ async fn find_topic(client: &Client, name: &str) -> Result<Option<TopicMetadata>
 }
 
 /// Declares a topic by what its newest records look like; false when there is none of this name.
-pub(crate) async fn guess(catalog: &mut Catalog, client: &Client, name: &str) -> Result<bool, Error> {
+pub(crate) async fn guess(
+    catalog: &mut Catalog,
+    client: &Client,
+    permissions: Option<&Permissions>,
+    name: &str,
+) -> Result<bool, Error> {
     let Some(topic) = find_topic(client, name).await? else { return Ok(false) };
+    if let Some(permissions) = permissions {
+        if !permissions.allows(Operation::Describe, Resource::topic(&topic.name)) {
+            return Ok(false);
+        }
+        permissions.require(Operation::Read, Resource::topic(&topic.name))?;
+    }
     let samples = feed::newest(client, &topic, GUESSING_MAX).await?;
     if samples.is_empty() {
         return Err(Error::said(format!("{} has no records, so nothing is known of its columns", topic.name)));
@@ -297,59 +317,6 @@ pub(crate) async fn guess(catalog: &mut Catalog, client: &Client, name: &str) ->
     let samples: Vec<sql::Sample<'_>> = samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
     catalog.guess(name, &topic.name, &samples)?;
     Ok(true)
-}
-
-pub(crate) async fn make_topic(client: &Client, registrar: Registrar<'_>, source: &Source) -> Result<(), Error> {
-    let is_there = client.refresh_topics(&[&source.topic]).await?.topics.contains_key(&source.topic);
-    match (is_there, source.partitions) {
-        // A statement without PARTITIONS only describes what others write.
-        (true, None) => return Ok(()),
-        (true, Some(_)) => {}
-        (false, None) => {
-            let topic = &source.topic;
-            return Err(Error::said(format!("there is no topic {topic}; write PARTITIONS = 1, too, to have it made")));
-        }
-        (false, partitions) => {
-            let topic = NewTopic { name: source.topic.clone(), partitions, ..NewTopic::default() };
-            Admin::new(client.clone()).create_topic(&topic, false).await?;
-        }
-    }
-    for schema in source.written_schemas() {
-        registrar.register_if_absent(schema).await?;
-    }
-    Ok(())
-}
-
-pub(crate) async fn make_written_topic(
-    client: &Client,
-    registrar: Registrar<'_>,
-    query: &Persistent,
-) -> Result<(), Error> {
-    let (admin, into) = (Admin::new(client.clone()), &query.into);
-    let reads = query.topics();
-    let names: Vec<&str> = reads.iter().map(String::as_str).chain([into.topic.as_str()]).collect();
-    let known = client.refresh_topics(&names).await?;
-    let partitions = |name: &String| known.topics.get(name).map(|topic| topic.partitions.len());
-    if let Some(missing) = reads.iter().find(|name| partitions(name).is_none()) {
-        return Err(Error::said(format!("there is no topic {missing}, which this query reads; create it first")));
-    }
-    for schema in into.written_schemas() {
-        match query.kind {
-            "INSERTQUERY" => registrar.register_if_absent(schema).await?,
-            _ => registrar.register(schema).await?,
-        }
-    }
-    if known.topics.contains_key(&into.topic) {
-        return Ok(());
-    }
-    let sources: Option<usize> = reads.iter().filter_map(partitions).max();
-    let partitions = into.partitions.or(sources.and_then(|count| i32::try_from(count).ok()));
-    // Of a table only the newest row of each key counts.
-    let compacts = into.is_table && into.windowing().is_none();
-    let configs = compacts.then(|| ("cleanup.policy".to_owned(), "compact".to_owned())).into_iter().collect();
-    let topic = NewTopic { name: into.topic.clone(), partitions, configs, ..NewTopic::default() };
-    admin.create_topic(&topic, false).await?;
-    Ok(())
 }
 
 /// Answers a query from the rows of a copy.

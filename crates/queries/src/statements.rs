@@ -9,6 +9,7 @@ mod decide;
 use crate::engine::Shared;
 use crate::error::Error;
 use crate::kept::{Kept, KeptQuery, Record, TOPIC};
+use crate::permissions::Permissions;
 use crate::time::now_millis;
 use client::{
     Admin, Client, Fold, PartitionRecords, Producer, ProducerOptions, StateTopic, ToSend, Transactional, read_state,
@@ -48,6 +49,7 @@ pub(crate) struct Ask {
     pub(crate) statement: String,
     /// Has the settings of the one who asks.
     pub(crate) session: Catalog,
+    pub(crate) permissions: Option<Permissions>,
     pub(crate) reply: oneshot::Sender<Result<Changed, Error>>,
 }
 

@@ -84,7 +84,7 @@ impl Schemas {
 /// Serves until the listener fails. Must run inside a `LocalSet`.
 pub async fn serve(listener: Listener, cluster: Cluster, entrance: Entrance) -> std::io::Error {
     const SERVICE: &str = "thalweg-schema-registry";
-    let users = Rc::new(Users::new(SERVICE, entrance, &listener));
+    let users = Rc::new(Users::new(SERVICE, "SchemaRegistry", entrance, &listener));
     let topic = Topic::open(connect(cluster, SERVICE).await);
     http_server::serve(listener, move |request| answer(Rc::clone(&topic), Rc::clone(&users), request)).await
 }
@@ -156,24 +156,24 @@ async fn answer_from(
     asked: &rest::Request<'_>,
 ) -> Result<rest::Response, Refusal> {
     topic.wait_until_read().await?;
-    let cluster = topic.cluster();
-    let mut outcome = rest::respond(&topic.state(), &cluster, asked);
+    let respond = async || {
+        // A request is authorized against the state that answers it, because aliases and IDs can change.
+        let state = topic.state();
+        if user.client().is_some() {
+            user.check(from, &Needed::for_path(&state, asked)).await?;
+            user.check(from, &Needed::for_body(&state, asked)).await?;
+        }
+        Ok(rest::respond(&state, &topic.cluster(), asked))
+    };
+    let mut outcome = respond().await?;
     if matches!(&outcome, Outcome::Answer(response) if response.status == 404 && response.content_type.is_some()) {
         // Another registry may have written it a moment ago.
         topic.catch_up().await?;
-        outcome = rest::respond(&topic.state(), &cluster, asked);
+        outcome = respond().await?;
     }
     match outcome {
-        Outcome::Answer(response) => {
-            // A user without a client has the service's rights.
-            let needed = user.client().and_then(|_| Needed::for_answer(&topic.state(), asked));
-            match needed {
-                Some(needed) => user.check(from, &needed).await.map(|()| response),
-                None => Ok(response),
-            }
-        }
+        Outcome::Answer(response) => Ok(response),
         Outcome::Change(change, pending) => {
-            user.check(from, &Needed::for_change(&change)).await?;
             // Most producers register a schema that is there: nothing has to be written for them.
             let known = topic.state().decide(&change).ok().filter(|decision| decision.records.is_empty());
             let is_registration = matches!(change, Change::Register { .. });

@@ -5,7 +5,7 @@ use crate::Cluster;
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, ClientOptions, Rights};
 use http_server::{Listener, Protection, Request};
-use net::{Channel, ChannelError, ChannelOptions, ClientSecurity, TlsServer, UserLogin};
+use net::{Channel, ChannelError, ChannelOptions, ClientSecurity, OnBehalfOf, TlsServer, UserLogin};
 use schemas::registry::Refusal;
 use schemas::rest::{Needed, Of};
 use security::{Credentials, claimed_user};
@@ -16,7 +16,6 @@ use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::OnceCell;
 use tokio::time::Instant;
 
 /// After this time a password is shown to the cluster again: it may have changed.
@@ -36,6 +35,9 @@ pub struct Entrance {
     pub anonymous: Anonymous,
     /// How names, passwords and tokens are checked. Without it, they are ignored.
     pub logins: Option<Logins>,
+    /// The node's own connection, for a service in its process. With it, requests are authorized for the user's real
+    /// address. Without it, the brokers see the address of the service.
+    pub node: Option<Cluster>,
     /// Is told of each decision on a user's rights.
     pub audit: Option<Audit>,
     /// For a service whose address begins with `https://`.
@@ -48,7 +50,7 @@ impl Entrance {
     /// For requests that nobody is asked for, on addresses of this machine.
     #[must_use]
     pub fn open(anonymous: Anonymous) -> Entrance {
-        Entrance { anonymous, logins: None, audit: None, tls: None, may_be_insecure: false }
+        Entrance { anonymous, logins: None, node: None, audit: None, tls: None, may_be_insecure: false }
     }
 
     /// Opens the listener of a service with these users.
@@ -125,8 +127,10 @@ pub type Audit = Arc<dyn Fn(&Decided<'_>) + Send + Sync>;
 /// A decision on what a user wants to do.
 #[derive(Clone, Copy, Debug)]
 pub struct Decided<'a> {
-    /// The user's name.
-    pub user: &'a str,
+    /// The service's name in the audit log.
+    pub api: &'static str,
+    /// The user's principal, such as `User:alice`.
+    pub principal: &'a str,
     /// Where he is.
     pub from: IpAddr,
     /// The operation that he wants.
@@ -140,83 +144,64 @@ pub struct Decided<'a> {
 /// The users of a service that have logged in.
 pub struct Users {
     service: &'static str,
+    api: &'static str,
     entrance: Entrance,
-    anonymous: OnceCell<Rc<User>>,
+    /// By [`User::key`].
     known: RefCell<BTreeMap<String, Known>>,
 }
 
 struct Known {
-    credentials: Credentials,
+    credentials: Option<Credentials>,
     shown: Instant,
     user: Rc<User>,
 }
 
 impl Users {
-    /// Of a service with this listener. Where others can reach it and there are logins, nobody gets in without one.
+    /// Creates the users of a service. `service` is its client ID, and `api` its name in the audit log. If other hosts
+    /// can reach `listener` and the cluster has logins, anonymous requests are rejected.
     #[must_use]
-    pub fn new(service: &'static str, entrance: Entrance, listener: &Listener) -> Users {
+    pub fn new(service: &'static str, api: &'static str, entrance: Entrance, listener: &Listener) -> Users {
         let is_open = !listener.is_for_others() || entrance.logins.is_none();
         let anonymous = if is_open { entrance.anonymous } else { Anonymous::Refused };
-        let entrance = Entrance { anonymous, ..entrance };
-        Users { service, entrance, anonymous: OnceCell::new(), known: RefCell::default() }
+        Users { service, api, entrance: Entrance { anonymous, ..entrance }, known: RefCell::default() }
     }
 
-    /// The user who sent a request.
+    /// Authenticates a request that came from `host`, and returns its user.
     ///
     /// # Errors
-    /// 401 when he is none, 503 when that cannot be found out.
-    pub async fn find(&self, credentials: Option<Credentials>) -> Result<Rc<User>, Refusal> {
-        match (credentials, &self.entrance.logins) {
-            (Some(credentials), Some(logins)) => self.log_in(logins, credentials).await,
-            (_, _) => self.anonymous.get_or_try_init(|| self.without_name()).await.map(Rc::clone),
+    /// Returns 401 for invalid credentials, and 503 if the cluster cannot verify them.
+    pub async fn find(&self, credentials: Option<Credentials>, host: IpAddr) -> Result<Rc<User>, Refusal> {
+        let credentials = credentials.filter(|_| self.entrance.logins.is_some());
+        let login = self.entrance.logins.as_ref().zip(credentials.as_ref());
+        let mut key = login.map(|(logins, credentials)| logins.key(credentials)).unwrap_or_default();
+        if self.entrance.node.is_some() {
+            key = format!("{host} {key}");
         }
-    }
-
-    async fn without_name(&self) -> Result<Rc<User>, Refusal> {
-        let client = match &self.entrance.anonymous {
-            Anonymous::Refused => return Err(Refusal::new(401, "log in with a name and a password of the cluster")),
-            Anonymous::Trusted => None,
-            Anonymous::Client(cluster) => {
-                let channel = self.channel(cluster.security.clone());
-                Some(connect(&cluster.bootstrap, channel).await?)
-            }
-        };
-        Ok(Rc::new(self.user("ANONYMOUS".to_owned(), String::new(), client)))
-    }
-
-    fn user(&self, name: String, key: String, client: Option<Client>) -> User {
-        User { name, key, client, rights: RefCell::default(), audit: self.entrance.audit.clone() }
-    }
-
-    fn channel(&self, security: Option<Arc<ClientSecurity>>) -> ChannelOptions {
-        ChannelOptions { client_id: self.service.to_owned(), security, ..ChannelOptions::default() }
-    }
-
-    async fn log_in(&self, logins: &Logins, credentials: Credentials) -> Result<Rc<User>, Refusal> {
-        let key = logins.key(&credentials);
         let remembered = |fresh: bool| {
             let known = self.known.borrow();
             let found = known.get(&key).filter(|known| known.credentials == credentials);
-            found.filter(|known| !fresh || known.shown.elapsed() < PASSWORD_HOLDS).map(|known| Rc::clone(&known.user))
+            let holds = |known: &&Known| !fresh || credentials.is_none() || known.shown.elapsed() < PASSWORD_HOLDS;
+            found.filter(holds).map(|known| Rc::clone(&known.user))
         };
         if let Some(user) = remembered(true) {
             return Ok(user);
         }
-        let channel = match self.show(logins, &credentials).await {
-            Ok(channel) => channel,
-            Err(refusal) => {
-                if remembered(false).is_some() && refusal.code == 401 {
-                    self.known.borrow_mut().remove(&key);
-                }
-                return Err(refusal);
-            }
+        let cluster = match (login, &self.entrance.anonymous) {
+            (Some((logins, credentials)), _) => self.show(logins, credentials).await.map(Some),
+            (None, Anonymous::Refused) => Err(Refusal::new(401, "log in with a name and a password of the cluster")),
+            (None, Anonymous::Client(cluster)) => Ok(Some(cluster.clone())),
+            (None, Anonymous::Trusted) => Ok(None),
         };
-        // Requests that came at once share what the first of them has made.
-        let user = match remembered(false) {
-            Some(user) => user,
-            None => {
-                let client = connect(&logins.bootstrap, channel).await?;
-                Rc::new(self.user(logins.name(&credentials), key.clone(), Some(client)))
+        if cluster.as_ref().is_err_and(|refusal| refusal.code == 401) && remembered(false).is_some() {
+            self.known.borrow_mut().remove(&key);
+        }
+        let user = match (cluster?, remembered(false)) {
+            (_, Some(user)) => user,
+            (cluster, None) => {
+                let name = login.map_or_else(|| "ANONYMOUS".to_owned(), |(logins, given)| logins.name(given));
+                let user = self.connect(cluster, &name, host, key.clone()).await?;
+                // Concurrent requests share the user that the first of them created.
+                remembered(false).unwrap_or_else(|| Rc::new(user))
             }
         };
         let mut known = self.known.borrow_mut();
@@ -229,8 +214,37 @@ impl Users {
         Ok(user)
     }
 
+    fn channel(&self, security: Option<Arc<ClientSecurity>>) -> ChannelOptions {
+        ChannelOptions { client_id: self.service.to_owned(), security, ..ChannelOptions::default() }
+    }
+
+    /// Creates a user whose requests are authorized by `login`, or by the service's own login if there is none.
+    async fn connect(&self, login: Option<Cluster>, name: &str, host: IpAddr, key: String) -> Result<User, Refusal> {
+        let unreachable = |error| Refusal::new(50302, format!("the cluster cannot be reached: {error}"));
+        let connect = async |bootstrap: &str, channel| {
+            Client::connect(bootstrap, ClientOptions { channel, api_timeout: crate::writer::PATIENCE }).await
+        };
+        let mut principal = format!("User:{name}");
+        let client = match (login, &self.entrance.node) {
+            (None, _) => None,
+            (Some(login), None) => {
+                Some(connect(&login.bootstrap, self.channel(login.security)).await.map_err(unreachable)?)
+            }
+            (Some(Cluster { bootstrap: login_address, security: login }), Some(node)) => {
+                let on_behalf_of = Some(Arc::new(OnBehalfOf { login_address, login, host }));
+                let channel = ChannelOptions { on_behalf_of, ..self.channel(node.security.clone()) };
+                let client = connect(&node.bootstrap, channel).await.map_err(unreachable)?;
+                let channel = client.any_channel().await.map_err(unreachable)?;
+                principal = channel.principal().await.map_err(|error| unreachable(error.into()))?;
+                Some(client)
+            }
+        };
+        let audit = self.entrance.audit.clone();
+        Ok(User { principal, key, client, rights: RefCell::default(), api: self.api, audit })
+    }
+
     /// Logs in to the cluster once, and says how it was done.
-    async fn show(&self, logins: &Logins, credentials: &Credentials) -> Result<ChannelOptions, Refusal> {
+    async fn show(&self, logins: &Logins, credentials: &Credentials) -> Result<Cluster, Refusal> {
         let unavailable = |why: String| Refusal::new(50302, format!("nobody can log in now: {why}"));
         let is_password = matches!(credentials, Credentials::Password { .. });
         let what = if is_password { "a name and a password" } else { "a token" };
@@ -239,7 +253,7 @@ impl Users {
             let channel = self.channel(way.of(credentials).map_err(unavailable)?);
             for address in logins.bootstrap.split(',') {
                 match Channel::connect(address.trim(), channel.clone()).await {
-                    Ok(_) => return Ok(channel),
+                    Ok(_) => return Ok(Cluster { bootstrap: logins.bootstrap.clone(), security: channel.security }),
                     Err(ChannelError::Refused { reason, .. }) => {
                         tracing::debug!(%reason, "a login over HTTP was refused");
                         last = Refusal::new(401, format!("the cluster knows no user with such {what}"));
@@ -253,25 +267,20 @@ impl Users {
     }
 }
 
-async fn connect(bootstrap: &str, channel: ChannelOptions) -> Result<Client, Refusal> {
-    let options = ClientOptions { channel, api_timeout: crate::writer::PATIENCE };
-    let connected = Client::connect(bootstrap, options).await;
-    connected.map_err(|error| Refusal::new(50302, format!("the cluster cannot be reached: {error}")))
-}
-
 /// Somebody who may do something.
 pub struct User {
-    name: String,
+    principal: String,
     key: String,
     /// `None` for one who may do what the service may.
     client: Option<Client>,
     rights: RefCell<BTreeMap<Of, (Rights, Instant)>>,
+    api: &'static str,
     audit: Option<Audit>,
 }
 
 impl fmt::Display for User {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "User:{}", self.name)
+        f.write_str(&self.principal)
     }
 }
 
@@ -288,11 +297,18 @@ impl User {
         self.client.as_ref()
     }
 
-    /// Whether he may do what a request needs.
+    /// Checks that the user has all of the `needed` permissions, and records each decision in the audit log.
     ///
     /// # Errors
-    /// 403 when not, 503 when that cannot be found out.
-    pub async fn check(&self, from: IpAddr, needed: &Needed) -> Result<(), Refusal> {
+    /// Returns 403 for the first permission that is missing, and 503 if the cluster cannot be asked.
+    pub async fn check(&self, from: IpAddr, needed: &[Needed]) -> Result<(), Refusal> {
+        for one in needed {
+            self.check_one(from, one).await?;
+        }
+        Ok(())
+    }
+
+    async fn check_one(&self, from: IpAddr, needed: &Needed) -> Result<(), Refusal> {
         let Some(client) = &self.client else { return Ok(()) };
         self.learn(client, &needed.any_of).await?;
         let is_allowed = {
@@ -304,7 +320,8 @@ impl User {
             Some(Of::Topic(name)) => Resource::topic(name),
             Some(Of::Cluster) | None => Resource::CLUSTER,
         };
-        let decided = Decided { user: &self.name, from, operation: needed.operation, resource, is_allowed };
+        let (api, principal, operation) = (self.api, &*self.principal, needed.operation);
+        let decided = Decided { api, principal, from, operation, resource, is_allowed };
         self.audit.iter().for_each(|audit| audit(&decided));
         match is_allowed {
             true => Ok(()),
@@ -346,7 +363,7 @@ impl User {
 /// # Errors
 /// That answer.
 pub async fn user_of(users: &Users, request: &Request) -> Result<Rc<User>, http_server::Response> {
-    let found = users.find(request.credentials()?).await;
+    let found = users.find(request.credentials()?, request.from).await;
     found.map_err(|refusal| {
         let refused = schemas::rest::Response::refusal("application/json", &refusal);
         let (status, content_type) = (refused.status, refused.content_type.map(str::to_owned));

@@ -27,7 +27,7 @@ pub use refusal::Refusal;
 pub use register::{NewSchema, Registered};
 pub use settings::Mode;
 pub use state::{Reference, State, Version, WhichVersion};
-pub use subject::{ALL_CONTEXTS, DEFAULT_CONTEXT, context_of, in_context, topic_of};
+pub use subject::{ALL_CONTEXTS, DEFAULT_CONTEXT, context_of, in_context, is_context, topic_of};
 pub use view::{Format, Named, Selection};
 
 use serde_json::{Map, Value as Json};

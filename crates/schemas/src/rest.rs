@@ -61,10 +61,7 @@ pub fn respond(state: &State, cluster: &str, request: &Request<'_>) -> Outcome {
         Err(response) => return Outcome::Answer(response),
     };
     let segments: Vec<&str> = asked.path.iter().map(String::as_str).collect();
-    let (context, path) = match segments.as_slice() {
-        ["contexts", context, rest @ ..] if !rest.is_empty() => (Some(*context), rest),
-        path => (None, path),
-    };
+    let (context, path) = split_context(&segments);
     let router = Router { state, cluster, asked: &asked, context };
     let routed = match served(api::CALLS, asked.method, path) {
         Served::Yes => router.route(path),
@@ -86,6 +83,14 @@ pub fn respond(state: &State, cluster: &str, request: &Request<'_>) -> Outcome {
         Err(Failure::Refused(refusal)) => Outcome::Answer(Response::refusal(asked.content_type, &refusal)),
         Err(Failure::NotFound) => Outcome::Answer(Response::plain(404, "HTTP 404 Not Found")),
         Err(Failure::WrongMethod) => Outcome::Answer(Response::plain(405, "HTTP 405 Method Not Allowed")),
+    }
+}
+
+/// Splits a path into the context that it names and the rest.
+fn split_context<'a>(path: &'a [&'a str]) -> (Option<&'a str>, &'a [&'a str]) {
+    match path {
+        ["contexts", context, rest @ ..] if !rest.is_empty() => (Some(*context), rest),
+        path => (None, path),
     }
 }
 

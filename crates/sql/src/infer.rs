@@ -30,7 +30,7 @@ pub(crate) fn source(name: &str, topic: &str, samples: &[Sample<'_>], registry: 
         name: name.to_owned(),
         is_table: false,
         topic: topic.to_owned(),
-        partitions: None,
+        topic_settings: crate::TopicSettings::default(),
         is_read_only: false,
         columns: of_key.chain(value.columns.iter().map(declared(Role::Value))).collect(),
         key: with_schemas(key, Side::Key),

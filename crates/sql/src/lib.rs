@@ -56,7 +56,7 @@ pub use infer::Sample;
 pub use local::{Event, Local};
 pub use needed::Needed;
 pub use query::{Answer, Found, Persistent};
-pub use source::{Source, Windowing};
+pub use source::{Source, TopicSettings, Windowing};
 pub use topology::Headers;
 pub use types::Type;
 pub use value::{Row, Value};

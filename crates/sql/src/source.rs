@@ -48,6 +48,17 @@ pub(crate) fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
 
+/// The options of `WITH (..)` that describe a topic. `None` means that the statement leaves the option out.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct TopicSettings {
+    /// `PARTITIONS`.
+    pub partitions: Option<i32>,
+    /// `REPLICAS`: the replication factor.
+    pub replicas: Option<i16>,
+    /// `RETENTION_MS`: the topic's `retention.ms`; -1 retains records forever.
+    pub retention_ms: Option<i64>,
+}
+
 /// A stream or a table.
 #[derive(Clone, Debug)]
 pub struct Source {
@@ -57,8 +68,8 @@ pub struct Source {
     pub is_table: bool,
     /// Its topic.
     pub topic: String,
-    /// How many partitions its topic gets when it is made.
-    pub partitions: Option<i32>,
+    /// The settings that the topic is created with, and that an existing topic must have.
+    pub topic_settings: TopicSettings,
     /// Nothing but its topic's other writers writes it.
     pub is_read_only: bool,
     pub(crate) columns: Vec<Declared>,
@@ -147,7 +158,9 @@ impl Source {
             ("VALUE_FORMAT", Some(self.value.format.name().to_owned())),
             ("VALUE_DELIMITER", delimiter(self.value.format)),
             ("WRAP_SINGLE_VALUE", says_wrapped.then(|| self.value.is_wrapped.to_string())),
-            ("PARTITIONS", self.partitions.map(|partitions| partitions.to_string())),
+            ("PARTITIONS", self.topic_settings.partitions.map(|partitions| partitions.to_string())),
+            ("REPLICAS", self.topic_settings.replicas.map(|replicas| replicas.to_string())),
+            ("RETENTION_MS", self.topic_settings.retention_ms.map(|millis| millis.to_string())),
             ("TIMESTAMP", self.time.as_ref().map(|time| time.name.clone())),
             ("TIMESTAMP_FORMAT", self.time.as_ref().and_then(|time| time.format.clone())),
             ("WINDOW_TYPE", window.as_ref().map(|(kind, _)| (*kind).to_owned())),
@@ -298,6 +311,24 @@ impl Options {
             Ok(number) if number > 0 => Ok(Some(number)),
             _ => refuse(*at, format!("{name} is a whole number from 1 on, not {value}")),
         }
+    }
+
+    /// Parses the options that describe the topic. Retention does not apply to a topic that `is_compacted`.
+    pub(crate) fn topic_settings(&self, is_compacted: bool) -> Result<TopicSettings> {
+        let Ok(replicas) = self.number("REPLICAS")?.map(i16::try_from).transpose() else {
+            return refuse(self.place("REPLICAS"), format!("REPLICAS must be at most {}", i16::MAX));
+        };
+        let retention_ms = match self.all.get("RETENTION_MS").map(|(at, value)| (*at, value, value.parse())) {
+            None => None,
+            Some((at, ..)) if is_compacted => {
+                return refuse(at, "RETENTION_MS does not apply to a table without windows: its topic is compacted");
+            }
+            Some((_, _, Ok(millis @ (-1 | 1..)))) => Some(millis),
+            Some((at, value, _)) => {
+                return refuse(at, format!("RETENTION_MS must be a positive number or -1, not {value}"));
+            }
+        };
+        Ok(TopicSettings { partitions: self.number("PARTITIONS")?, replicas, retention_ms })
     }
 
     /// The format of the key or the value; `None` where nothing is said.
@@ -518,7 +549,7 @@ pub(crate) fn create(create: &Create, columns: &[ColumnOf], types: &OwnTypes, de
         name: name.text.clone(),
         is_table: create.is_table,
         topic: topic.to_owned(),
-        partitions: options.number("PARTITIONS")?,
+        topic_settings: options.topic_settings(create.is_table && window.is_none())?,
         is_read_only: create.read_only,
         time: options.time(&columns)?,
         columns,

@@ -33,6 +33,7 @@ mod monitoring;
 mod mutants;
 mod observe;
 mod operator;
+mod permissions;
 mod races;
 mod record_commands;
 mod rig;
@@ -165,6 +166,10 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("console_pages_work_in_a_browser", console::pages_in_a_browser),
     ("a_groups_lag_is_what_can_be_read_in_each_place_that_tells_it", lags::are_true_everywhere),
     ("http_has_the_users_of_the_cluster", http::has_the_clusters_users),
+    ("services_authorize_the_callers_host", permissions::of_hosts),
+    ("services_authorize_aliases_and_references_of_schemas", permissions::of_schemas),
+    ("services_authorize_queries_as_their_author", permissions::of_queries),
+    ("services_apply_or_reject_the_topic_options_of_sql", permissions::topic_options_apply),
     ("http_services_describe_themselves_and_pages_follow_topics", http::events_and_documents),
     ("tiered_records_survive_a_failing_s3_and_their_topics_deletion", tiers::over_a_failing_s3),
     ("tiered_records_are_read_from_azure", tiers::in_azure),

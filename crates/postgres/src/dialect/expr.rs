@@ -88,6 +88,10 @@ fn alike(a: Code, b: Code) -> (Code, Code) {
 
 impl Compiler<'_> {
     pub(crate) fn expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<Code> {
+        self.nested(1, |this| this.common_expr(expr, scope))
+    }
+
+    fn common_expr(&mut self, expr: &Expr, scope: &Scope<'_>) -> Result<Code> {
         match expr {
             Expr::Identifier(ident) => self.column(None, &name_of(ident), scope),
             Expr::CompoundIdentifier(path) => match &path[..] {
@@ -96,7 +100,11 @@ impl Compiler<'_> {
             },
             Expr::Value(value) => match &value.value {
                 Value::Placeholder(name) => self.parameter(name),
-                value => literal(value),
+                value => {
+                    let code = literal(value)?;
+                    self.grow(code.constant.as_ref().map_or(0, Datum::text_bytes) / 64)?;
+                    Ok(code)
+                }
             },
             Expr::Nested(inner) | Expr::Collate { expr: inner, .. } => self.expr(inner, scope),
             Expr::TypedString(typed) => {
@@ -180,7 +188,7 @@ impl Compiler<'_> {
                     }
                     (root, rest) => (self.expr(root, scope)?, rest),
                 };
-                rest.iter().try_fold(root, |value, access| self.access(value, access, scope))
+                self.nested(rest.len(), |this| rest.iter().try_fold(root, |value, one| this.access(value, one, scope)))
             }
             other => self.spelled(other, scope),
         }
@@ -489,7 +497,8 @@ impl Compiler<'_> {
                 // Vectors are counted from 0.
                 let first = if matches!(value.of, Kind::INT2VECTOR | Kind::OIDVECTOR) { 0 } else { 1 };
                 Ok(Code::new(of, move |env| {
-                    let at = index.value(env)?.as_int().and_then(|index| usize::try_from(index - first).ok());
+                    let at =
+                        index.value(env)?.as_int().and_then(|index| usize::try_from(index.checked_sub(first)?).ok());
                     Ok(match (value.value(env)?, at) {
                         (Datum::Array(items), Some(at)) => items.get(at).cloned().unwrap_or_default(),
                         _ => Datum::Null,

@@ -1,11 +1,12 @@
 //! Functions: aggregates, those that give sets, and those about one row.
 // tidy: table, because each function stands here with its type
 
+use super::limits::{check_size, check_total};
 use super::names::last_name;
 use super::select::{Compiler, Scope};
 use super::{Code, Data, Env, Result, refuse, unsupported};
 use crate::catalog::{SETTINGS, USER};
-use crate::datum::{Datum, order};
+use crate::datum::{Datum, SCALE_MAX, order};
 use crate::types::Kind;
 use sqlparser::ast::{
     DuplicateTreatment, Function, FunctionArg, FunctionArgExpr, FunctionArgumentClause, FunctionArguments, ObjectName,
@@ -14,9 +15,6 @@ use sqlparser::ast::{
 
 const AGGREGATES: &[&str] =
     &["count", "sum", "min", "max", "avg", "array_agg", "string_agg", "bool_and", "bool_or", "json_agg"];
-
-/// Items of the longest series.
-const SERIES_MAX: i64 = 1_000_000;
 
 /// The code of an aggregate where rows are not put together.
 pub(super) const NOT_GROUPED: &str = "42803";
@@ -97,7 +95,7 @@ fn length(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
     Some(Datum::Int(a[0].to_text().chars().count() as i64))
 }
 
-fn items(value: &Datum) -> Option<&[Datum]> {
+pub(super) fn items(value: &Datum) -> Option<&[Datum]> {
     if let Datum::Array(items) = value { Some(items) } else { None }
 }
 
@@ -110,10 +108,10 @@ fn trimmed(a: &[Datum], start: bool, end: bool) -> Option<Datum> {
 
 fn series(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
     let (from, to, step) = (a[0].as_int()?, a[1].as_int()?, a.get(2).map_or(Some(1), Datum::as_int)?);
-    if step == 0 || (to - from) / step > SERIES_MAX {
+    if step == 0 {
         return None;
     }
-    let next = |at: &i64| Some(at + step);
+    let next = |at: &i64| at.checked_add(step);
     let is_in = |at: &i64| if step > 0 { *at <= to } else { *at >= to };
     Some(Datum::Array(std::iter::successors(Some(from), next).take_while(is_in).map(Datum::Int).collect()))
 }
@@ -130,7 +128,7 @@ fn truncated(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
         "week" => {
             // 1970 began on a Thursday.
             let days = at.div_euclid(86_400_000_000) + 3;
-            return Some(Datum::Timestamp((days - days.rem_euclid(7) - 3) * 86_400_000_000));
+            return (days - days.rem_euclid(7) - 3).checked_mul(86_400_000_000).map(Datum::Timestamp);
         }
         "month" | "year" => {
             let day = Datum::Timestamp(at).cast(Kind::DATE)?.to_text();
@@ -139,7 +137,7 @@ fn truncated(a: &[Datum], _: &Data<'_>) -> Option<Datum> {
         }
         _ => return None,
     };
-    Some(Datum::Timestamp(at - at.rem_euclid(size)))
+    at.checked_sub(at.rem_euclid(size)).map(Datum::Timestamp)
 }
 
 /// `epoch`, `hour` and the like, of a time.
@@ -276,7 +274,7 @@ const SCALARS: &[Scalar] = &[
     }),
     ("split_part", Kind::TEXT, |a, _| {
         let (value, by) = (a[0].to_text(), a[1].to_text());
-        text(value.split(&by).nth(usize::try_from(a[2].as_int()? - 1).ok()?).unwrap_or(""))
+        text(value.split(&by).nth(usize::try_from(a[2].as_int()?.checked_sub(1)?).ok()?).unwrap_or(""))
     }),
     ("substring", Kind::TEXT, |a, _| {
         let value = a[0].to_text();
@@ -284,7 +282,7 @@ const SCALARS: &[Scalar] = &[
             let found = regex::Regex::new(pattern).ok()?.captures(&value)?;
             return text(found.get(1).or(found.get(0))?.as_str());
         }
-        let from = usize::try_from((a[1].as_int()? - 1).max(0)).ok()?;
+        let from = usize::try_from(a[1].as_int()?.max(1) - 1).ok()?;
         let most = a.get(2).map_or(Some(i64::MAX), Datum::as_int)?;
         text(value.chars().skip(from).take(usize::try_from(most).unwrap_or(0)).collect::<String>())
     }),
@@ -317,7 +315,7 @@ const SCALARS: &[Scalar] = &[
     ("ceil", Kind::FLOAT8, |a, _| Some(Datum::Float(a[0].as_float()?.ceil()))),
     ("round", Kind::NUMERIC, |a, _| {
         let places = a.get(1).map_or(Some(0), Datum::as_int)?;
-        Datum::numeric(&format!("{:.*}", usize::try_from(places).ok()?, a[0].as_float()?))
+        Datum::numeric(&format!("{:.*}", usize::try_from(places.min(i64::from(SCALE_MAX))).ok()?, a[0].as_float()?))
     }),
     ("abs", Kind::NUMERIC, |a, _| Some(Datum::Float(a[0].as_float()?.abs()))),
 ];
@@ -372,7 +370,10 @@ impl Compiler<'_> {
             let by = self.sorted_by(&window.order_by, scope)?;
             let number = self.windows.len();
             self.windows.push((parts, by));
-            return Ok(Code::new(Kind::INT8, move |env| Ok(Datum::Int(env.numbers[number]))));
+            return Ok(Code::new(Kind::INT8, move |env| match env.numbers.get(number) {
+                Some(number) => Ok(Datum::Int(*number)),
+                None => refuse("42P20", "window functions are not allowed here"),
+            }));
         }
         if name == "array"
             && let FunctionArguments::Subquery(query) = &function.args
@@ -441,6 +442,7 @@ impl Compiler<'_> {
                 }
                 let value = first.as_ref().map_or(Ok(Datum::Null), |first| first.value(&inner))?;
                 if keeps_null || !value.is_null() {
+                    env.data.budget.charge_rows(1, by.len())?;
                     let key = by.iter().map(|(key, _)| key.value(&inner)).collect::<Result<Vec<Datum>>>()?;
                     values.push((key, value));
                 }
@@ -466,6 +468,9 @@ impl Compiler<'_> {
 
 /// Calls a function that is no aggregate.
 pub(super) fn call_with(name: &str, arguments: Vec<Code>) -> Result<Code> {
+    if arguments.len() < required_arguments(name) {
+        return refuse("42883", format!("function {name} takes at least {} arguments", required_arguments(name)));
+    }
     match name {
         "coalesce" | "greatest" | "least" | "nullif" | "ifnull" => return chosen(name, arguments),
         "unnest" => {
@@ -487,13 +492,13 @@ pub(super) fn call_with(name: &str, arguments: Vec<Code>) -> Result<Code> {
         }
         "concat" => {
             return Ok(Code::new(Kind::TEXT, move |env| {
-                let parts = arguments.iter().map(|part| Ok(part.value(env)?.to_text())).collect::<Result<Vec<_>>>()?;
+                let parts: Vec<String> = values_of(&arguments, env)?.iter().map(Datum::to_text).collect();
                 Ok(Datum::text(parts.concat()))
             }));
         }
         "json_build_object" | "jsonb_build_object" => {
             return Ok(Code::new(Kind::JSON, move |env| {
-                let parts = arguments.iter().map(|part| part.value(env)).collect::<Result<Vec<_>>>()?;
+                let parts = values_of(&arguments, env)?;
                 let pair =
                     |pair: &[Datum]| format!("{} : {}", json(&pair[0]), pair.get(1).map_or("null".to_owned(), json));
                 Ok(Datum::text(format!("{{{}}}", parts.chunks(2).map(pair).collect::<Vec<_>>().join(", "))))
@@ -501,7 +506,7 @@ pub(super) fn call_with(name: &str, arguments: Vec<Code>) -> Result<Code> {
         }
         "format" => {
             return Ok(Code::new(Kind::TEXT, move |env| {
-                let parts = arguments.iter().map(|part| Ok(part.value(env)?.to_text())).collect::<Result<Vec<_>>>()?;
+                let parts: Vec<String> = values_of(&arguments, env)?.iter().map(Datum::to_text).collect();
                 let mut parts = parts.into_iter();
                 let pattern = parts.next().unwrap_or_default().replace("%I", "%s").replace("%L", "%s");
                 let filled = pattern
@@ -523,14 +528,59 @@ pub(super) fn call_with(name: &str, arguments: Vec<Code>) -> Result<Code> {
         ("array_remove" | "abs", Some(first)) if first.of != Kind::UNKNOWN => first.of,
         _ => of,
     };
+    let name = name.to_owned();
     let run = move |env: &Env<'_>| {
         let values = arguments.iter().map(|argument| argument.value(env)).collect::<Result<Vec<Datum>>>()?;
         if values.iter().any(Datum::is_null) {
             return Ok(Datum::Null);
         }
+        check_size(result_bytes(&name, &values))?;
         Ok(run(&values, env.data).unwrap_or_default())
     };
     Ok(Code { is_set, ..Code::new(of, run) })
+}
+
+/// Evaluates the arguments of a function that concatenates them.
+fn values_of(arguments: &[Code], env: &Env<'_>) -> Result<Vec<Datum>> {
+    let values = arguments.iter().map(|argument| argument.value(env)).collect::<Result<Vec<Datum>>>()?;
+    check_total(&values).map(|()| values)
+}
+
+/// Returns how many arguments a function reads unconditionally.
+fn required_arguments(name: &str) -> usize {
+    match name {
+        "replace" | "split_part" => 3,
+        "set_config" | "strpos" | "substring" | "string_to_array" | "array_to_string" | "array_position"
+        | "array_remove" | "date_trunc" | "interval" | "generate_series" | "nullif" => 2,
+        "version"
+        | "current_database"
+        | "pg_backend_pid"
+        | "pg_advisory_unlock_all"
+        | "pg_my_temp_schema"
+        | "pg_is_in_recovery"
+        | "pg_get_keywords"
+        | "pg_show_all_settings"
+        | "json_build_object"
+        | "jsonb_build_object" => 0,
+        name => usize::from(!is_bare(name) && SCALARS.iter().chain(SETS).any(|(known, ..)| *known == name)),
+    }
+}
+
+/// Estimates the result size in bytes for the functions whose result can be much larger than their arguments.
+fn result_bytes(name: &str, a: &[Datum]) -> usize {
+    let matches = || a[0].to_text().matches(&a[1].to_text()).count();
+    match name {
+        "replace" => matches().saturating_mul(a[2].to_text().len()),
+        "string_to_array" => matches() * size_of::<Datum>(),
+        "parse_ident" => a[0].to_text().matches('.').count() * size_of::<Datum>(),
+        "array_to_string" => items(&a[0]).map_or(0, <[Datum]>::len).saturating_mul(a[1].to_text().len()),
+        "generate_series" => {
+            let [from, to, step] = [0, 1, 2].map(|at| i128::from(a.get(at).and_then(Datum::as_int).unwrap_or(1)));
+            let count = (to - from).checked_div(step).unwrap_or(0).max(0);
+            usize::try_from(count).unwrap_or(usize::MAX).saturating_mul(size_of::<Datum>())
+        }
+        _ => 0,
+    }
 }
 
 fn json(value: &Datum) -> String {
@@ -574,6 +624,10 @@ fn together(name: &str, values: Vec<Datum>, of: Kind, between: Option<Datum>) ->
         let first = values.next().cloned().unwrap_or_default().cast(of).unwrap_or_default();
         values.try_fold(first, |sum, value| super::scalar::calculate("+", &sum, value, of))
     };
+    if matches!(name, "json_agg" | "string_agg") {
+        check_total(&values)?;
+        check_size(values.len().saturating_mul(between.as_ref().map_or(0, |between| between.to_text().len())))?;
+    }
     Ok(match name {
         "count" => Datum::Int(values.len() as i64),
         "sum" => sum(of)?,

@@ -1,7 +1,7 @@
 //! Operators on values.
 
 use super::{Result, refuse};
-use crate::datum::Datum;
+use crate::datum::{Datum, SCALE_MAX};
 use crate::types::Kind;
 use regex::RegexBuilder;
 use std::cmp::Ordering;
@@ -62,15 +62,19 @@ pub(super) fn calculate(operator: &str, a: &Datum, b: &Datum, of: Kind) -> Resul
     }
     match (a, b) {
         (Datum::Null, _) | (_, Datum::Null) => return Ok(Datum::Null),
-        (Datum::Timestamp(a), Datum::Timestamp(b)) => return Ok(Datum::Time(a - b)),
+        (Datum::Timestamp(a), Datum::Timestamp(b)) => {
+            return a.checked_sub(*b).map_or_else(too_large, |by| Ok(Datum::Time(by)));
+        }
         (Datum::Timestamp(at), Datum::Time(by)) => {
-            return Ok(Datum::Timestamp(if operator == "-" { at - by } else { at + by }));
+            let moved = if operator == "-" { at.checked_sub(*by) } else { at.checked_add(*by) };
+            return moved.map_or_else(too_large, |at| Ok(Datum::Timestamp(at)));
         }
         (Datum::Date(days), by) if of == Kind::DATE => {
             let by = by.as_int().and_then(|by| i32::try_from(by).ok()).unwrap_or(0);
-            return Ok(Datum::Date(if operator == "-" { days - by } else { days + by }));
+            let moved = if operator == "-" { days.checked_sub(by) } else { days.checked_add(by) };
+            return moved.map_or_else(too_large, |days| Ok(Datum::Date(days)));
         }
-        (Datum::Date(a), Datum::Date(b)) => return Ok(Datum::Int(i64::from(a - b))),
+        (Datum::Date(a), Datum::Date(b)) => return Ok(Datum::Int(i64::from(*a) - i64::from(*b))),
         (Datum::Int(a), Datum::Int(b)) => {
             let number = match operator {
                 "+" => a.checked_add(*b),
@@ -92,7 +96,7 @@ pub(super) fn calculate(operator: &str, a: &Datum, b: &Datum, of: Kind) -> Resul
         let made = match operator {
             "+" => x.checked_add(y).map(|sum| (sum, scale)),
             "-" => x.checked_sub(y).map(|difference| (difference, scale)),
-            "*" => x.checked_mul(y).map(|product| (product, 2 * scale)),
+            "*" => x.checked_mul(y).filter(|_| 2 * scale <= SCALE_MAX).map(|product| (product, 2 * scale)),
             "%" => x.checked_rem(y).map(|rest| (rest, scale)),
             _ => x.checked_mul(10_i128.pow(QUOTIENT_SCALE)).and_then(|x| x.checked_div(y)).map(|q| (q, QUOTIENT_SCALE)),
         };

@@ -17,6 +17,12 @@ use std::rc::Rc;
 /// Rows that a query may hold at a time.
 pub(super) const ROWS_MAX: usize = 5_000_000;
 
+/// The most columns in a result or a join, as in Postgres.
+pub(super) const COLUMNS_MAX: usize = 1664;
+
+/// A query takes as much stack as this many expressions.
+const QUERY_DEPTH: usize = 4;
+
 /// The columns at hand, and those of the queries around.
 pub(crate) struct Scope<'a> {
     pub(crate) columns: &'a [Named],
@@ -50,6 +56,9 @@ pub(crate) struct Compiler<'c> {
     pub(super) parameters: Vec<Rc<Cell<Kind>>>,
     /// Window functions of the `SELECT` at hand: what they partition and order by.
     pub(crate) windows: Vec<Window>,
+    /// See [`Compiler::nested`] and [`Compiler::grow`].
+    pub(super) depth: usize,
+    pub(super) size: usize,
 }
 
 /// Names without quotes are in small letters.
@@ -80,6 +89,8 @@ impl<'c> Compiler<'c> {
             recursive: 0,
             parameters: Vec::new(),
             windows: Vec::new(),
+            depth: 0,
+            size: 0,
         }
     }
 
@@ -87,10 +98,10 @@ impl<'c> Compiler<'c> {
         let known = self.common.len();
         if let Some(with) = &query.with {
             for table in &with.cte_tables {
-                self.common_table(table, with.recursive)?;
+                self.nested(1, |this| this.common_table(table, with.recursive))?;
             }
         }
-        let made = self.ordered(query, outer);
+        let made = self.nested(QUERY_DEPTH, |this| this.ordered(query, outer));
         self.common.truncate(known);
         made
     }
@@ -118,7 +129,9 @@ impl<'c> Compiler<'c> {
                         let inner = env.with_row(row);
                         Ok((row.clone(), keys.iter().map(|key| key.value(&inner)).collect::<Result<_>>()?))
                     };
-                    run(env)?.iter().map(keyed).collect()
+                    let rows = run(env)?;
+                    env.data.budget.charge_rows(rows.len(), rows.first().map_or(0, Vec::len) + keys.len())?;
+                    rows.iter().map(keyed).collect()
                 };
                 Selected { columns, run: Rc::new(run) }
             }
@@ -289,6 +302,9 @@ fn expand(items: &[SelectItem], columns: &[Named]) -> Result<Vec<(String, Expr)>
             SelectItem::UnnamedExpr(expr) => found.push((super::names::own_name(expr), expr.clone())),
             other => return unsupported(format!("{other} is not there")),
         }
+        if found.len() > COLUMNS_MAX {
+            return refuse("54011", format!("a query can return at most {COLUMNS_MAX} columns"));
+        }
     }
     Ok(found)
 }
@@ -337,8 +353,10 @@ impl Steps {
             self.tests.iter().try_fold(true, |all, test| Ok(all && test.is_true(&inner)?))
         };
         let mut kept: Vec<Row> = Vec::new();
+        let keys = self.groups.len() + self.windows.iter().map(|(parts, by)| 1 + parts.len() + by.len()).sum::<usize>();
         for row in rows.iter() {
             if passes(&row)? {
+                env.data.budget.charge_rows(1, row.len() + keys)?;
                 kept.push(row.clone());
             }
         }
@@ -394,6 +412,7 @@ impl Steps {
     fn items(&self, env: &Env<'_>, made: &mut Vec<Keyed>) -> Result<()> {
         let row = self.codes.iter().map(|code| code.value(env)).collect::<Result<Row>>()?;
         let keys = |row: &Row| {
+            env.data.budget.charge_rows(1, row.len() + self.keys.len())?;
             let key = |key: &std::result::Result<Code, usize>| match key {
                 Ok(code) => code.value(env),
                 Err(at) => Ok(row[*at].clone()),
@@ -453,7 +472,7 @@ impl Steps {
 pub(super) fn condition(
     test: &Expr,
     columns: &[Named],
-    constant: impl Fn(&Expr) -> Option<Datum>,
+    mut constant: impl FnMut(&Expr) -> Option<Datum>,
 ) -> Option<(usize, &'static str, Datum)> {
     let Expr::BinaryOp { left, op, right } = test else { return None };
     let (name, turned) = match op {

@@ -1,7 +1,8 @@
 //! Where rows come from: tables, functions, joins, `UNION`, `VALUES` and `WITH`.
 
+use super::functions::items;
 use super::names::{last_name, schema_of};
-use super::select::{Common, Compiler, ROWS_MAX, Scope, condition, name_of};
+use super::select::{COLUMNS_MAX, Common, Compiler, ROWS_MAX, Scope, condition, name_of};
 use super::{Code, Data, Env, Named, Node, Result, Row, Rows, RunRows, Scan, refuse, unsupported};
 use crate::datum::{Datum, order};
 use crate::types::Kind;
@@ -58,15 +59,18 @@ impl Compiler<'_> {
         tests: &mut Vec<&Expr>,
         outer: Option<&Scope<'_>>,
     ) -> Result<Node> {
-        let mut all = Node { columns: Vec::new(), run: Rc::new(|_| Ok(Rc::new(vec![Row::new()]))) };
-        for table in from {
-            all = self.joined(all, &table.relation, None, tests, outer)?;
-            for join in &table.joins {
-                all = self.joined(all, &join.relation, Some(&join.join_operator), tests, outer)?;
+        // At run time, each join calls the one to its left.
+        self.nested(from.iter().map(|table| 1 + table.joins.len()).sum(), |this| {
+            let mut all = Node { columns: Vec::new(), run: Rc::new(|_| Ok(Rc::new(vec![Row::new()]))) };
+            for table in from {
+                all = this.joined(all, &table.relation, None, tests, outer)?;
+                for join in &table.joins {
+                    all = this.joined(all, &join.relation, Some(&join.join_operator), tests, outer)?;
+                }
+                all = this.filtered(all, tests)?;
             }
-            all = self.filtered(all, tests)?;
-        }
-        Ok(all)
+            Ok(all)
+        })
     }
 
     /// Checks the conditions that are about the columns at hand alone.
@@ -94,6 +98,7 @@ impl Compiler<'_> {
             for row in run(env)?.iter() {
                 let inner = env.with_row(row);
                 if ready.iter().try_fold(true, |all, test| Ok(all && test.is_true(&inner)?))? {
+                    env.data.budget.charge_rows(1, row.len())?;
                     kept.push(row.clone());
                 }
             }
@@ -123,6 +128,9 @@ impl Compiler<'_> {
         let right = self.factor(right, pushed, &around)?;
         let is_lateral = around.is_used.get();
         let columns = [&left.columns[..], &right.columns[..]].concat();
+        if columns.len() > COLUMNS_MAX {
+            return refuse("54011", format!("a join can have at most {COLUMNS_MAX} columns"));
+        }
         let on = self.constraint(constraint, &left.columns, &right.columns, &columns, outer)?;
         let widths = (left.columns.len(), right.columns.len());
         let (left, right) = (left.run, right.run);
@@ -139,13 +147,16 @@ impl Compiler<'_> {
                 let mut has_met = false;
                 for (at, other) in rights.iter().enumerate() {
                     let row = [&one[..], &other[..]].concat();
+                    env.data.budget.charge(1 + row.len())?;
                     if on.iter().try_fold(true, |all, test| Ok(all && test.is_true(&env.with_row(&row))?))? {
                         has_met = true;
                         met.get_mut(at).into_iter().for_each(|met| *met = true);
+                        env.data.budget.charge_rows(1, row.len())?;
                         rows.push(row);
                     }
                 }
                 if keeps_left && !has_met {
+                    env.data.budget.charge_rows(1, widths.0 + widths.1)?;
                     rows.push([&one[..], &vec![Datum::Null; widths.1]].concat());
                 }
                 if rows.len() > ROWS_MAX {
@@ -153,6 +164,7 @@ impl Compiler<'_> {
                 }
             }
             if let (true, Some(rights)) = (keeps_right, &once) {
+                env.data.budget.charge_rows(rights.len(), widths.0 + widths.1)?;
                 let alone = rights.iter().zip(&met).filter(|(_, met)| !**met);
                 rows.extend(alone.map(|(other, _)| [&vec![Datum::Null; widths.0][..], other].concat()));
             }
@@ -227,11 +239,10 @@ impl Compiler<'_> {
         if let Some(relation) = self.catalog.relation(schema.as_deref(), &name) {
             let columns = self.catalog.relations[relation].columns.iter().map(named).collect();
             let columns = renamed(columns, alias, &name);
-            let constant = |expr: &Expr| {
-                let code = Compiler::new(self.catalog).expr(expr, &Scope::new(&[], None)).ok()?;
-                code.constant
-            };
-            let conditions = tests.iter().filter_map(|test| condition(test, &columns, constant)).collect();
+            let mut constants = Compiler { depth: self.depth, size: self.size, ..Compiler::new(self.catalog) };
+            let mut constant = |expr: &Expr| constants.expr(expr, &Scope::new(&[], None)).ok()?.constant;
+            let conditions = tests.iter().filter_map(|test| condition(test, &columns, &mut constant)).collect();
+            self.size = constants.size;
             let scan = self.scans.len();
             self.scans.push(Scan { relation, conditions, limit: None });
             return Ok(Node { columns, run: Rc::new(move |env| Ok(env.data.scans[scan].clone())) });
@@ -241,6 +252,7 @@ impl Compiler<'_> {
             return refuse("42P01", format!("relation \"{name}\" does not exist"));
         };
         let columns = renamed(table.columns.iter().map(named).collect(), alias, &name);
+        self.grow(table.rows.len())?;
         let rows = Rc::new(table.rows.clone());
         Ok(Node { columns, run: Rc::new(move |_| Ok(rows.clone())) })
     }
@@ -284,6 +296,9 @@ impl Compiler<'_> {
         self.common.push((name.clone(), Vec::new(), Common::Rows(columns.clone(), last)));
         let next = self.set(right, None)?;
         self.common.pop();
+        if next.columns.len() != columns.len() {
+            return refuse("42601", "each UNION query must have the same number of columns");
+        }
         let is_all = matches!(set_quantifier, SetQuantifier::All);
         let all: RunRows = Rc::new(move |env| recur(env, &first, &next, number, is_all));
         self.common.push((name, Vec::new(), Common::Rows(columns, all)));
@@ -297,7 +312,7 @@ impl Compiler<'_> {
             SetExpr::Select(_) => self.query(&alone(body.clone()), outer),
             SetExpr::Values(values) => self.values(values, outer),
             SetExpr::SetOperation { left, op, set_quantifier, right } => {
-                let (left, right) = (self.set(left, outer)?, self.set(right, outer)?);
+                let (left, right) = self.nested(1, |this| Ok((this.set(left, outer)?, this.set(right, outer)?)))?;
                 if left.columns.len() != right.columns.len() {
                     return refuse("42601", "each UNION query must have the same number of columns");
                 }
@@ -307,14 +322,16 @@ impl Compiler<'_> {
                 };
                 let columns: Vec<Named> = left.columns.iter().zip(&right.columns).map(of).collect();
                 let (op, is_all) = (*op, matches!(set_quantifier, SetQuantifier::All));
-                let (left, right) = (left.run, right.run);
+                let (left, right, width) = (left.run, right.run, columns.len());
                 let run = move |env: &Env<'_>| {
                     let (a, b) = (left(env)?, right(env)?);
+                    env.data.budget.charge_rows(a.len() + b.len(), width)?;
                     let mut rows: Vec<Row> = match op {
                         SetOperator::Union => a.iter().chain(b.iter()).cloned().collect(),
-                        SetOperator::Intersect => a.iter().filter(|row| b.contains(row)).cloned().collect(),
-                        SetOperator::Except | SetOperator::Minus => {
-                            a.iter().filter(|row| !b.contains(row)).cloned().collect()
+                        SetOperator::Intersect | SetOperator::Except | SetOperator::Minus => {
+                            let (others, wanted): (BTreeSet<_>, _) =
+                                (b.iter().map(Whole).collect(), op == SetOperator::Intersect);
+                            a.iter().filter(|row| others.contains(&Whole(row)) == wanted).cloned().collect()
                         }
                     };
                     if !is_all {
@@ -333,8 +350,11 @@ impl Compiler<'_> {
         let scope = Scope::new(&[], outer);
         let row = |row: &Vec<Expr>| row.iter().map(|value| self.expr(value, &scope)).collect::<Result<Vec<Code>>>();
         let rows = values.rows.iter().map(|one| &one.content).map(row).collect::<Result<Vec<_>>>()?;
-        let of = |at: usize| rows.iter().map(|row| row[at].of).find(|of| *of != Kind::UNKNOWN).unwrap_or(Kind::TEXT);
         let width = rows.first().map_or(0, Vec::len);
+        if width == 0 || rows.iter().any(|row| row.len() != width) {
+            return refuse("42601", "VALUES lists must all be the same length");
+        }
+        let of = |at: usize| rows.iter().map(|row| row[at].of).find(|of| *of != Kind::UNKNOWN).unwrap_or(Kind::TEXT);
         let column = |at| Named { table: String::new(), name: format!("column{}", at + 1), of: of(at) };
         let columns = (0..width).map(column).collect();
         let run = move |env: &Env<'_>| {
@@ -397,8 +417,9 @@ fn set_rows(name: &str, sets: Vec<(Kind, Code)>, alias: Option<&TableAlias>, wit
     }
     let run = move |env: &Env<'_>| {
         let sets = sets.iter().map(|(_, set)| set.value(beside(env))).collect::<Result<Vec<Datum>>>()?;
-        let items = |set: &Datum| if let Datum::Array(items) = set { items.to_vec() } else { Vec::new() };
-        let sets: Vec<Vec<Datum>> = sets.iter().map(items).collect();
+        let sets: Vec<&[Datum]> = sets.iter().map(|set| items(set).unwrap_or_default()).collect();
+        let count = sets.iter().map(|set| set.len()).max().unwrap_or(0);
+        env.data.budget.charge_rows(count, sets.len())?;
         let row = |at: usize| {
             let mut row: Row = sets.iter().map(|set| set.get(at).cloned().unwrap_or_default()).collect();
             if with_ordinality {
@@ -406,7 +427,7 @@ fn set_rows(name: &str, sets: Vec<(Kind, Code)>, alias: Option<&TableAlias>, wit
             }
             row
         };
-        Ok(Rc::new((0..sets.iter().map(Vec::len).max().unwrap_or(0)).map(row).collect()))
+        Ok(Rc::new((0..count).map(row).collect()))
     };
     Node { columns: renamed(columns, alias, name), run: Rc::new(run) }
 }
@@ -445,6 +466,7 @@ fn recur(env: &Env<'_>, first: &Node, next: &Node, number: usize, is_all: bool) 
         set(env.data, last);
         let mut found = (next.run)(env)?.to_vec();
         if !is_all {
+            env.data.budget.charge_rows(all.len(), 0)?;
             let mut is_new = union(all.iter().chain(&found)).split_off(all.len()).into_iter();
             found.retain(|_| is_new.next().unwrap_or(true));
         }

@@ -11,7 +11,7 @@ use tokio::task::LocalSet;
 
 /// Says `ready`, and the ports of ksqlDB's API and of Postgres' clients.
 pub(crate) async fn run(bootstrap: &str, folder: &str) -> Result<(), Error> {
-    let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, Path::new(folder))?;
+    let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, Path::new(folder), None)?;
     let listen = || Listener::open("127.0.0.1:0", &Protection::default()).map_err(said);
     let (rest, postgres) = (listen()?, listen()?);
     println!("ready {} {}", rest.address().port(), postgres.address().port());

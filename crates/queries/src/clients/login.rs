@@ -1,75 +1,57 @@
-//! Logins of Postgres' clients, and the rights of their users.
+//! Runs the Postgres handshake on a socket.
 
-use super::{Client, Refused};
-use crate::session::Sight;
-use authorizer::Operation;
-use postgres::Connection;
-use security::{Accounts, ScramHash, ServerLogin, Step};
-use sql::Answer;
-use std::net::IpAddr;
+use http_server::Stream;
+use net::TlsServer;
+use postgres::{Connection, Handshake, Key, Progress};
+use security::Accounts;
+use std::io;
 use std::sync::Arc;
 use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::TcpStream;
 
-/// The answer to a wrong password comes after this time, so that guesses are slow.
-const REFUSAL_PAUSE: Duration = Duration::from_secs(1);
+/// Delays the response to a wrong password, to slow down guessing.
+const FAILURE_DELAY: Duration = Duration::from_secs(1);
 
-/// The users of a cluster, as far as this process knows them.
-pub trait PostgresUsers: Send + Sync {
-    /// Their passwords.
-    fn accounts(&self) -> &dyn Accounts;
-
-    /// Whether a user may do this with a topic.
-    fn may(&self, user: &str, from: IpAddr, operation: Operation, topic: &str) -> bool;
+/// The outcome of a handshake.
+pub(super) enum Opened {
+    /// The client has authenticated, or does not have to.
+    Session(Stream, Box<Connection>),
+    /// The client connected to cancel the statement of the session with this key.
+    Cancel(Key),
+    /// The client failed to authenticate, or disconnected.
+    Closed,
 }
 
-/// A client with the user that it logs in as.
-pub(super) struct Guest {
-    pub(super) users: Arc<dyn PostgresUsers>,
-    pub(super) from: IpAddr,
-    login: Option<ServerLogin>,
-    /// Known once he has logged in.
-    name: Option<Arc<str>>,
-}
-
-impl Guest {
-    pub(super) fn new(users: Arc<dyn PostgresUsers>, from: IpAddr) -> Guest {
-        Guest { users, from, login: None, name: None }
-    }
-}
-
-impl Client {
-    /// Takes the next message of a login; `user` is there in the first one.
-    pub(super) async fn log_in(&mut self, user: Option<String>, message: &[u8], connection: &mut Connection) {
-        let Some(guest) = &mut self.guest else { return connection.turn_away() };
-        if let Some(user) = user {
-            guest.login = Some(ServerLogin::of_user(ScramHash::Sha256, &user));
+/// Negotiates TLS and authenticates the client against `accounts`, if there are any.
+pub(super) async fn open(
+    stream: TcpStream,
+    key: Key,
+    accounts: Option<&dyn Accounts>,
+    tls: Option<Arc<TlsServer>>,
+) -> io::Result<Opened> {
+    let mut handshake = Handshake::new(key, accounts, tls.is_some());
+    let (mut stream, mut bytes) = (Stream::begin(stream, None).await?, vec![0; 4096]);
+    loop {
+        let length = stream.read(&mut bytes).await?;
+        if length == 0 {
+            return Ok(Opened::Closed);
         }
-        let step = guest.login.as_mut().map(|login| login.step(message, guest.users.accounts()));
-        match step {
-            Some(Ok(Step::Continue(challenge))) => connection.challenge(&challenge),
-            Some(Ok(Step::Done(proof, authenticated))) => {
-                let name: Arc<str> = authenticated.user.into();
-                guest.name = Some(Arc::clone(&name));
-                let (users, from) = (Arc::clone(&guest.users), guest.from);
-                self.session.limit(Sight(Arc::new(move |topic| users.may(&name, from, Operation::Describe, topic))));
-                connection.let_in(&proof);
-            }
-            Some(Err(_)) | None => {
-                tokio::time::sleep(REFUSAL_PAUSE).await;
-                connection.turn_away();
-            }
+        let mut output = Vec::new();
+        let progress = handshake.receive(&bytes[..length], &mut output).map_err(io::Error::other)?;
+        if matches!(progress, Progress::Rejected) {
+            tokio::time::sleep(FAILURE_DELAY).await;
         }
-    }
-
-    /// Refuses an answer that is made of topics which the user may not read.
-    pub(super) fn check(&self, answer: &Answer) -> Result<(), Refused> {
-        let Some(guest) = &self.guest else { return Ok(()) };
-        let may = |topic: &String| {
-            guest.name.as_ref().is_some_and(|name| guest.users.may(name, guest.from, Operation::Read, topic))
+        stream.write_all(&output).await?;
+        handshake = match progress {
+            Progress::Pending(next) => next,
+            Progress::Encrypt(next) => {
+                stream = stream.secured(tls.clone().expect("TLS is offered only with a server")).await?;
+                next
+            }
+            Progress::Ready(connection) => return Ok(Opened::Session(stream, connection)),
+            Progress::Cancel(key) => return Ok(Opened::Cancel(key)),
+            Progress::Rejected => return Ok(Opened::Closed),
         };
-        match answer.topics().iter().find(|topic| !may(topic)) {
-            Some(topic) => Err(Refused::Postgres("42501", format!("permission denied for topic {topic}"))),
-            None => Ok(()),
-        }
     }
 }

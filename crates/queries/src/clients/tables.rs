@@ -208,15 +208,14 @@ impl Client {
             Way::Ours(answer, columns) => {
                 let wanted = Some(columns.iter().map(|column| column.kind).collect());
                 let mut rows = Rows { types: &answer.columns, wanted, rows: Vec::new(), bytes: 0 };
-                self.check(&answer)?;
                 self.session.answer(&answer, &mut rows).await?;
                 let rows = rows.rows;
                 Ok(Table { columns, rows, tag: "SELECT" })
             }
             Way::Postgres(query, catalog) => {
-                let mut scans = Vec::new();
+                let (mut scans, mut bytes) = (Vec::new(), 0);
                 for scan in query.scans() {
-                    scans.push(self.scan(scan, &catalog).await?);
+                    scans.push(self.scan(scan, &catalog, &mut bytes).await?);
                 }
                 let rows = query.run(&catalog, scans)?;
                 let columns = query.columns().into_iter().map(|(name, kind)| Column { name, kind }).collect();
@@ -225,8 +224,8 @@ impl Client {
         }
     }
 
-    /// The rows of a stream or table that a query in Postgres' dialect needs.
-    async fn scan(&mut self, scan: &Scan, catalog: &Catalog) -> Result<Vec<Vec<Datum>>, Refused> {
+    /// The rows of a stream or table that a query in Postgres' dialect needs. Adds their size to `bytes`.
+    async fn scan(&mut self, scan: &Scan, catalog: &Catalog, bytes: &mut usize) -> Result<Vec<Vec<Datum>>, Refused> {
         let name = catalog.name_of(scan);
         let source = self.session.catalog.sources().find(|source| small(&source.name) == name).cloned();
         let source = source.ok_or_else(|| Error::said(format!("{name} has been dropped")))?;
@@ -246,9 +245,9 @@ impl Client {
         let Outcome::Answer(answer) = self.session.execute(&text).await? else {
             return Err(Error::said("a SELECT gives rows").into());
         };
-        let mut rows = Rows { types: &answer.columns, wanted: None, rows: Vec::new(), bytes: 0 };
-        self.check(&answer)?;
+        let mut rows = Rows { types: &answer.columns, wanted: None, rows: Vec::new(), bytes: *bytes };
         self.session.answer(&answer, &mut rows).await?;
+        *bytes = rows.bytes;
         Ok(rows.rows)
     }
 }

@@ -59,7 +59,7 @@ impl<'a> Words<'a> {
         let value = self.all[at + 1..].iter().find(|word| *word != "TO")?.trim_matches('\'').to_lowercase();
         let digits = value.trim_end_matches(|letter: char| letter.is_alphabetic());
         let unit = if value.ends_with("ms") || !value.ends_with('s') { 1 } else { 1000 };
-        let millis = digits.parse::<u64>().ok()? * unit;
+        let millis = digits.parse::<u64>().ok()?.saturating_mul(unit);
         Some(Some(Duration::from_millis(millis)).filter(|timeout| !timeout.is_zero()))
     }
 
@@ -94,7 +94,7 @@ impl<'a> Words<'a> {
 
     /// The query of `COPY (..) TO STDOUT`.
     pub(super) fn copied(&self) -> Option<(&'a str, CopyFormat)> {
-        let rest = self.text[4.min(self.text.len())..].trim_start();
+        let rest = self.text.get(4..)?.trim_start();
         if self.at(0) != "COPY" || !rest.starts_with('(') {
             return None;
         }

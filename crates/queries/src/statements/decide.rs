@@ -3,10 +3,14 @@
 use super::{Ask, Changed, Failed, Statements};
 use crate::error::Error;
 use crate::kept::{Beginning, Kept, KeptQuery, Record, changes};
+use crate::permissions::{Permissions, User};
 use crate::registered::Registrar;
 use crate::running::no_query;
 use crate::session;
+use crate::topics::Topics;
+use authorizer::{Operation, Resource};
 use sql::{Catalog, Outcome, Persistent, Steer};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 /// The records that make a change, and its answer once they are written.
@@ -31,38 +35,56 @@ fn kind(is_table: bool) -> &'static str {
 impl Statements {
     /// `number` is that of the change: no other one has it.
     pub(super) async fn decide(&self, kept: &Kept, ask: &Ask, number: i64) -> Result<Decision, Failed> {
+        let (client, permissions) = (self.log.client(), ask.permissions.as_ref());
         let mut catalog = kept.catalog.with_settings_of(&ask.session);
+        let mut hidden = BTreeSet::new();
+        if let Some(permissions) = permissions {
+            hidden = permissions.hide_sources(&mut catalog);
+            catalog = catalog.with_schemas(Arc::new(permissions.clone()));
+        }
         let statement = catalog.substitute(&ask.statement)?;
         let (before, outcome) = loop {
             let before = catalog.clone();
             match catalog.execute(&statement) {
                 Ok(outcome) => break (before, outcome),
                 Err(refused) => match &refused.missing {
-                    Some(name) if session::guess(&mut catalog, self.log.client(), name).await? => {}
+                    Some(name) if session::guess(&mut catalog, client, permissions, name).await? => {}
                     _ => return Err(refused.into()),
                 },
             }
         };
-        let (records, client) = (changes(&before, &catalog), self.log.client());
-        match outcome {
+        let records = changes(&before, &catalog);
+        let mut changed = records.iter().filter_map(|(key, _)| key.strip_prefix("source/"));
+        if let Some(name) = changed.find(|name| hidden.contains(*name)) {
+            let why = format!("{name} already exists, and you are not authorized to describe its topic");
+            return Err(Error::Forbidden(why).into());
+        }
+        let mut decision = match &outcome {
             Outcome::Declared(source) => {
-                session::make_topic(client, Registrar::Cluster(client), &source).await?;
-                let kind = kind(source.is_table);
-                let message = format!("{} is declared", source.name);
-                Ok(Decision::new(records, number, format!("{kind}/{}/create", source.name), message))
+                let command = format!("{}/{}/create", kind(source.is_table), source.name);
+                Decision::new(records, number, command, format!("{} is declared", source.name))
             }
             Outcome::Persistent(query) => {
-                session::make_written_topic(client, Registrar::Cluster(client), &query).await?;
-                self.begin(kept, &catalog, &statement, (&query, number), records)
+                let author = permissions.map(|permissions| permissions.user.clone());
+                self.begin(kept, &catalog, (&statement, author), (query, number), records)?
             }
-            Outcome::Steer { what, query } => steer(kept, what, query.as_deref(), number),
-            Outcome::Done(text) => without(kept, &before, records, (number, text), None),
+            Outcome::Steer { what, query } => steer(kept, *what, query.as_deref(), number)?,
+            Outcome::Done(text) => without(kept, &before, records, (number, text.clone()), None)?,
             Outcome::DeleteTopic(topic) => {
                 let text = format!("the topic {topic} is deleted");
-                without(kept, &before, records, (number, text), Some(topic))
+                without(kept, &before, records, (number, text), Some(topic.clone()))?
             }
-            _ => Err(Failed::Refused(Error::said("this statement changes nothing"))),
+            _ => return Err(Failed::Refused(Error::said("this statement changes nothing"))),
+        };
+        permissions.map_or(Ok(()), |permissions| authorize(kept, permissions, &decision))?;
+        decision.records.extend(ownership(kept, permissions, &decision.records));
+        let topics = Topics { client, registrar: Registrar::Cluster(client), permissions };
+        match &outcome {
+            Outcome::Declared(source) => topics.prepare_declared(source).await?,
+            Outcome::Persistent(query) => topics.prepare_result(query).await?,
+            _ => {}
         }
+        Ok(decision)
     }
 
     /// A query that writes a topic begins, or takes the place of another one.
@@ -70,13 +92,13 @@ impl Statements {
         &self,
         kept: &Kept,
         catalog: &Catalog,
-        statement: &str,
+        (statement, author): (&str, Option<User>),
         (query, number): (&Arc<Persistent>, i64),
         mut records: Vec<Record>,
     ) -> Result<Decision, Failed> {
         let into = &query.into;
         let id = format!("{}_{}_{number}", query.kind, into.name);
-        let mut beginning = Beginning { application: format!("sql-{}", as_topic_name(&id)), id };
+        let mut beginning = Beginning { application: format!("sql-{}", as_topic_name(&id)), id, author };
         if let Some(old) = kept.queries.values().find(|old| old.makes(&into.name)).filter(|_| makes(query)) {
             let name = &into.name;
             if !query.goes_on_from(&*old.plan(&self.shared.schemas())?) {
@@ -84,7 +106,7 @@ impl Statements {
                     "the state of {name} would mean something else; DROP {name} first, or give the new one another name"
                 ))));
             }
-            beginning = Beginning { id: old.id.clone(), application: old.application.clone() };
+            beginning = Beginning { id: old.id.clone(), application: old.application.clone(), ..beginning };
         }
         let begun = KeptQuery::new(beginning, statement, query, catalog)?;
         records.push(begun.record());
@@ -95,6 +117,27 @@ impl Statements {
         decision.changed.query = Some(begun.id);
         Ok(decision)
     }
+}
+
+/// Checks that the user owns every source, type and query that a decision changes, or has ALTER on the cluster.
+fn authorize(kept: &Kept, permissions: &Permissions, decision: &Decision) -> Result<(), Error> {
+    let mut existing = decision.records.iter().map(|(key, _)| key).filter(|key| kept.contains(key));
+    if let Some(key) = existing.find(|key| kept.owner(key) != Some(&permissions.user.principal)) {
+        let denied =
+            |error| Error::Forbidden(format!("{} belongs to another user: {error}", key.replacen('/', " ", 1)));
+        permissions.require(Operation::Alter, Resource::CLUSTER).map_err(denied)?;
+    }
+    decision.topic_gone.iter().try_for_each(|topic| permissions.require(Operation::Delete, Resource::topic(topic)))
+}
+
+/// Returns the records that name the owner of new sources and types, and remove the owner of dropped ones.
+fn ownership(kept: &Kept, permissions: Option<&Permissions>, records: &[Record]) -> Vec<Record> {
+    let owner = |(key, value): &Record| match value {
+        Some(_) if !kept.contains(key) => Some((format!("owner/{key}"), Some(permissions?.user.principal.clone()))),
+        None if kept.owners.contains_key(key) => Some((format!("owner/{key}"), None)),
+        _ => None,
+    };
+    records.iter().filter(|(key, _)| !key.starts_with("query/")).filter_map(owner).collect()
 }
 
 /// Whether a query makes the stream or table that it writes.

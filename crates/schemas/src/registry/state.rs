@@ -251,6 +251,20 @@ impl State {
         self.ids.get(&(Arc::from(context), id)).into_iter().flatten().filter_map(|place| self.at(place))
     }
 
+    /// Returns the subjects that `version` references, directly or indirectly.
+    #[must_use]
+    pub fn referenced_subjects(&self, version: &Version) -> BTreeSet<Arc<str>> {
+        let (mut seen, mut stack) = (BTreeSet::new(), version.references.iter().collect::<Vec<_>>());
+        while let Some(reference) = stack.pop() {
+            let key = (Arc::from(subject::kept(&reference.subject)), reference.version);
+            let references = self.at(&key).into_iter().flat_map(|version| &version.references);
+            if seen.insert(key) {
+                stack.extend(references);
+            }
+        }
+        seen.into_iter().map(|(subject, _)| subject).collect()
+    }
+
     /// The schemas that `references` lead to, each after those that it needs itself.
     ///
     /// # Errors

@@ -20,6 +20,12 @@ pub fn topic_of(subject: &str) -> &str {
     name.strip_suffix("-value").or_else(|| name.strip_suffix("-key")).unwrap_or(name)
 }
 
+/// Returns whether `name` is a whole context, such as `:.team:`, instead of a subject.
+#[must_use]
+pub fn is_context(name: &str) -> bool {
+    split(name).1.is_empty()
+}
+
 /// The subject's name in a context, as it is kept. `context` may be written as `.team` or `:.team:`.
 #[must_use]
 pub fn in_context(context: &str, subject: &str) -> String {

@@ -1,9 +1,14 @@
-//! The rights that a user needs for a request. They are those on the topic that a subject is about: a user who may
-//! write a topic's records may register their schemas, and nothing has to be allowed twice.
+//! The permissions that a request requires.
+//!
+//! A subject is authorized as the topic that it describes: if you can write to a topic, you can register its schemas.
+//! Aliases are resolved first. Changes that reach beyond one subject require ALTER on the cluster.
 
+use super::api::CALLS;
 use super::request::{Asked, Request};
-use crate::registry::{Change, State, in_context, topic_of};
+use crate::openapi::{Served, served};
+use crate::registry::{Mode, NewSchema, State, Version, WhichVersion, in_context, is_context, topic_of};
 use authorizer::Operation;
+use serde_json::Value as Json;
 use std::collections::BTreeSet;
 
 /// A schema that more subjects have is looked up by the rights on the first ones.
@@ -32,70 +37,145 @@ impl Needed {
         Needed { operation, any_of: vec![of] }
     }
 
-    /// For something that is done to a subject.
-    #[must_use]
-    pub fn on_subject(operation: Operation, subject: &str) -> Needed {
+    fn cluster_admin() -> Needed {
+        Needed::new(Operation::Alter, Of::Cluster)
+    }
+
+    fn on_name(operation: Operation, subject: &str) -> Needed {
         Needed::new(operation, Of::Topic(topic_of(subject).to_owned()))
     }
 
-    /// For a change.
+    /// Returns the permissions for an operation on the subject that `name` resolves to.
     #[must_use]
-    pub fn for_change(change: &Change) -> Needed {
-        match change {
-            Change::Register { subject, .. } | Change::Tag { subject, .. } => {
-                Needed::on_subject(Operation::Write, subject)
-            }
-            Change::DeleteVersion { subject, .. } | Change::DeleteSubject { subject, .. } => {
-                Needed::on_subject(Operation::Delete, subject)
-            }
-            Change::SetConfig { subject, .. }
-            | Change::DeleteConfig { subject }
-            | Change::SetMode { subject, .. }
-            | Change::DeleteMode { subject } => match subject.as_deref().filter(|subject| !subject.is_empty()) {
-                Some(subject) => Needed::on_subject(Operation::AlterConfigs, subject),
-                None => Needed::new(Operation::Alter, Of::Cluster),
-            },
-            Change::DeleteContext { .. } | Change::Associate(_) | Change::Dissociate { .. } => {
-                Needed::new(Operation::Alter, Of::Cluster)
-            }
-        }
+    pub fn on_subject(state: &State, operation: Operation, name: &str) -> Vec<Needed> {
+        // Tagging and deleting a version follow the alias of an alias.
+        let target = state.resolve(name);
+        let subjects = BTreeSet::from([state.resolve(&target), target]);
+        subjects.iter().map(|subject| Needed::on_name(operation, subject)).collect()
     }
 
-    /// For the answer to a question; `None` where everybody may ask.
+    /// Returns the permission to read a schema that `subjects` share, or `None` if no subject has it.
     #[must_use]
-    pub fn for_answer(state: &State, request: &Request<'_>) -> Option<Needed> {
-        // A request that cannot be read needs no right: its answer is the error.
-        let asked = Asked::read(request).ok()?;
-        let path: Vec<&str> = asked.path.iter().map(String::as_str).collect();
-        let (context, path) = match path.as_slice() {
-            ["contexts", context, rest @ ..] if !rest.is_empty() => (Some(*context), rest),
-            path => (None, path),
-        };
-        let described = |subject: &str| Some(Needed::on_subject(Operation::Describe, subject));
-        let any = |subjects: BTreeSet<String>| {
-            let any_of = subjects.iter().map(|subject| Of::Topic(topic_of(subject).to_owned()));
-            let any_of: Vec<Of> = any_of.take(SUBJECTS_MAX).collect();
-            // Every user may know that there is no such schema.
-            (!any_of.is_empty()).then_some(Needed { operation: Operation::Describe, any_of })
-        };
-        let by_id = |id: &str| {
-            let named = |subject: &str| in_context(context.unwrap_or_default(), subject);
-            let subject = asked.query("subject").map(named).or_else(|| context.map(|_| named("")));
-            any(state.subjects_with(id.parse().ok()?, subject.as_deref()))
-        };
-        match path {
-            ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..] => described(subject),
-            ["config" | "mode", subject] => described(subject),
-            ["associations", "subjects", subject, ..] => described(subject),
-            ["associations", "resources", _, topic] => {
-                Some(Needed::new(Operation::Describe, Of::Topic((*topic).to_owned())))
+    pub fn on_any(subjects: &BTreeSet<String>) -> Option<Needed> {
+        let topics = subjects.iter().map(|subject| Of::Topic(topic_of(subject).to_owned()));
+        let any_of: Vec<Of> = topics.take(SUBJECTS_MAX).collect();
+        (!any_of.is_empty()).then_some(Needed { operation: Operation::Describe, any_of })
+    }
+
+    /// Returns the permissions that the method, path and query require. Does not read the body.
+    #[must_use]
+    pub fn for_path(state: &State, request: &Request<'_>) -> Vec<Needed> {
+        route(state, request, |target, path| target.for_path(path))
+    }
+
+    /// Returns the further permissions that the body requires. Parses its JSON, but not the schema in it.
+    #[must_use]
+    pub fn for_body(state: &State, request: &Request<'_>) -> Vec<Needed> {
+        route(state, request, |target, path| target.for_body(path))
+    }
+}
+
+/// A request that the registry serves.
+struct Target<'a> {
+    state: &'a State,
+    asked: &'a Asked<'a>,
+    context: Option<&'a str>,
+}
+
+/// Calls `needed` with the path below the context. A request that is not served needs no permission: it gets an error.
+fn route(state: &State, request: &Request<'_>, needed: impl Fn(&Target<'_>, &[&str]) -> Vec<Needed>) -> Vec<Needed> {
+    let Ok(asked) = Asked::read(request) else { return Vec::new() };
+    let segments: Vec<&str> = asked.path.iter().map(String::as_str).collect();
+    let (context, path) = super::split_context(&segments);
+    match served(CALLS, asked.method, path) {
+        Served::Yes => needed(&Target { state, asked: &asked, context }, path),
+        Served::WrongMethod | Served::NotFound => Vec::new(),
+    }
+}
+
+impl Target<'_> {
+    fn named(&self, subject: &str) -> String {
+        in_context(self.context.unwrap_or_default(), subject)
+    }
+
+    fn for_path(&self, path: &[&str]) -> Vec<Needed> {
+        let state = self.state;
+        let on = |operation, subject: &str| Needed::on_subject(state, operation, &self.named(subject));
+        let describe = |of: Of| vec![Needed::new(Operation::Describe, of)];
+        let mut needed = match (self.asked.method, path) {
+            ("POST", ["subjects", subject, "versions", ..]) => on(Operation::Write, subject),
+            ("DELETE", ["subjects", subject, ..]) => on(Operation::Delete, subject),
+            (_, ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..]) => {
+                on(Operation::Describe, subject)
             }
-            ["schemas", "ids", id, ..] => by_id(id),
-            ["schemas", "guids", guid, ..] => any(state.subjects_with_guid(guid)),
-            ["subjects" | "schemas" | "contexts"] | ["associations", ..] => {
-                Some(Needed::new(Operation::Describe, Of::Cluster))
+            ("GET", ["config" | "mode", subject] | ["associations", "subjects", subject]) => {
+                vec![Needed::on_name(Operation::Describe, subject)]
             }
+            (_, ["config" | "mode", subject]) if !is_context(subject) => {
+                vec![Needed::on_name(Operation::AlterConfigs, subject)]
+            }
+            ("GET", ["associations", "resources", _, topic]) => describe(Of::Topic((*topic).to_owned())),
+            ("GET", ["schemas", "ids", id, ..]) => {
+                let subjects = id.parse().map(|id| state.subjects_with(id, self.subject_of_id().as_deref()));
+                Needed::on_any(&subjects.unwrap_or_default()).into_iter().collect()
+            }
+            ("GET", ["schemas", "guids", guid, ..]) => {
+                Needed::on_any(&state.subjects_with_guid(guid)).into_iter().collect()
+            }
+            ("GET", ["subjects" | "schemas" | "contexts"] | ["associations", ..]) => describe(Of::Cluster),
+            ("GET", _) => Vec::new(),
+            _ => vec![Needed::cluster_admin()],
+        };
+        // A resolved schema contains the schemas that it references.
+        if self.asked.query("format") == Some("resolved") {
+            let subjects = self.returned(path).into_iter().flat_map(|version| state.referenced_subjects(version));
+            needed.extend(subjects.map(|subject| Needed::on_name(Operation::Describe, &subject)));
+        }
+        needed
+    }
+
+    fn subject_of_id(&self) -> Option<String> {
+        self.asked.query("subject").or(self.context.map(|_| "")).map(|subject| self.named(subject))
+    }
+
+    /// Returns the versions whose text the response can contain.
+    fn returned(&self, path: &[&str]) -> Vec<&Version> {
+        let state = self.state;
+        let found = match path {
+            ["subjects", subject, "metadata"] => {
+                return state.versions(&state.resolve(&self.named(subject))).map(AsRef::as_ref).collect();
+            }
+            ["subjects", subject, "versions", version, ..] => WhichVersion::parse(version)
+                .and_then(|which| state.version(&self.named(subject), which, self.asked.flag("deleted")))
+                .ok(),
+            ["schemas", "ids", id, ..] => {
+                id.parse().ok().and_then(|id| state.by_id(id, self.subject_of_id().as_deref()).ok())
+            }
+            ["schemas", "guids", guid] => state.by_guid(guid).ok().map(|(version, _)| version),
             _ => None,
+        };
+        found.into_iter().map(AsRef::as_ref).collect()
+    }
+
+    fn for_body(&self, path: &[&str]) -> Vec<Needed> {
+        let (state, body) = (self.state, self.asked.body("").unwrap_or_default());
+        let admin_if = |is_needed: bool| is_needed.then(Needed::cluster_admin).into_iter().collect::<Vec<_>>();
+        match (self.asked.method, path) {
+            ("PUT", ["config", _]) => admin_if(body.get("alias").is_some_and(|alias| !alias.is_null())),
+            ("DELETE", ["config", subject]) => admin_if(state.resolve(&self.named(subject)) != self.named(subject)),
+            ("PUT", ["mode", _]) => {
+                admin_if(body.get("mode").and_then(Json::as_str).and_then(Mode::parse) == Some(Mode::Import))
+            }
+            ("POST", ["subjects", subject, ..] | ["compatibility", "subjects", subject, ..]) => {
+                let schema = NewSchema::from_json(&body).unwrap_or_default();
+                // An import chooses its ID, and all subjects of a context share the IDs.
+                let mode = state.mode(Some(&state.resolve(&self.named(subject))));
+                let mut needed = admin_if(schema.id.is_some() && mode == Mode::Import);
+                let referenced: BTreeSet<&str> = schema.references.iter().map(|one| one.subject.as_str()).collect();
+                needed.extend(referenced.into_iter().map(|subject| Needed::on_name(Operation::Describe, subject)));
+                needed
+            }
+            _ => Vec::new(),
         }
     }
 }
@@ -103,57 +183,106 @@ impl Needed {
 #[cfg(test)]
 mod tests {
     use super::{Needed, Of};
-    use crate::registry::{Change, NewSchema, State};
-    use crate::rest::Request;
-    use authorizer::Operation;
+    use crate::registry::State;
+    use crate::rest::{Outcome, Request, respond};
     use base::Timestamp;
+
+    const REFERS: &str = r#"{"schema": "\"Id\"", "references": [{"name": "Id", "subject": "ids", "version": 1}]}"#;
+
+    fn request<'a>(line: &'a str, body: &'a str) -> Request<'a> {
+        let (method, address) = line.split_once(' ').expect("a method and an address");
+        let (path, query) = address.split_once('?').unwrap_or((address, ""));
+        Request { method, path, query, body: body.as_bytes(), ..Request::default() }
+    }
 
     fn registered() -> State {
         let mut state = State::default();
-        for (subject, text) in [("rides-value", "string"), ("copies-value", "string"), (":.team:own-value", "int")] {
-            let schema = NewSchema { text: format!("\"{text}\""), ..NewSchema::default() };
-            let change = Change::Register { subject: subject.to_owned(), schema, normalize: false };
-            assert_eq!(Needed::for_change(&change), Needed::on_subject(Operation::Write, subject));
-            for record in state.decide(&change).expect("a schema").records {
+        for (line, body) in [
+            ("POST /subjects/rides-value/versions", r#"{"schema": "\"string\""}"#),
+            ("POST /subjects/copies-value/versions", r#"{"schema": "\"string\""}"#),
+            ("POST /subjects/:.team:own-value/versions", r#"{"schema": "\"int\""}"#),
+            ("POST /subjects/ids/versions", r#"{"schema": "{\"type\":\"fixed\",\"name\":\"Id\",\"size\":1}"}"#),
+            ("POST /subjects/trips-value/versions", REFERS),
+            ("PUT /config/mine-value", r#"{"alias": "rides-value"}"#),
+            ("PUT /config/far-value", r#"{"alias": "mine-value"}"#),
+            ("PUT /mode/moved-value", r#"{"mode": "IMPORT"}"#),
+        ] {
+            let Outcome::Change(change, _) = respond(&state, "", &request(line, body)) else { panic!("{line}") };
+            for record in state.decide(&change).expect("the change is valid").records {
                 state.apply(record.key.as_bytes(), record.value.as_deref().map(str::as_bytes), Timestamp(1));
             }
         }
         state
     }
 
-    #[test]
-    fn what_a_request_needs_is_a_right_on_its_topic() {
-        let state = registered();
-        let ask = |address: &str| {
-            let (path, query) = address.split_once('?').unwrap_or((address, ""));
-            Needed::for_answer(&state, &Request { method: "GET", path, query, ..Request::default() })
+    fn describe(needed: &[Needed]) -> String {
+        let name = |of: &Of| if let Of::Topic(name) = of { name.clone() } else { "cluster".to_owned() };
+        let one = |needed: &Needed| {
+            format!("{} {}", needed.operation, needed.any_of.iter().map(name).collect::<Vec<_>>().join("|"))
         };
-        let topics = |names: &[&str]| Some(names.iter().map(|name| Of::Topic((*name).to_owned())).collect());
-        for (path, any_of) in [
-            ("/subjects/rides-value/versions/latest", topics(&["rides"])),
-            ("/contexts/.team/subjects/rides-key/versions", topics(&["rides"])),
-            ("/config/rides-value", topics(&["rides"])),
-            ("/associations/resources/-/rides", topics(&["rides"])),
-            // The schema stands in two topics: the right to read one of them is enough.
-            ("/schemas/ids/1", topics(&["copies", "rides"])),
-            ("/schemas/ids/1/versions", topics(&["copies", "rides"])),
-            ("/schemas/ids/1?subject=copies-value", topics(&["copies", "rides"])),
-            ("/schemas/ids/77", None),
-            // The ids of another context are others.
-            ("/contexts/.team/schemas/ids/1", topics(&["own"])),
-            ("/schemas/ids/1?subject=:.team:own-value", topics(&["own"])),
-            ("/schemas/ids/1?subject=own-value", topics(&["own"])),
-            ("/subjects", Some(vec![Of::Cluster])),
-            ("/schemas", Some(vec![Of::Cluster])),
-            ("/schemas/types", None),
-            ("/config", None),
-            ("/", None),
+        needed.iter().map(one).collect::<Vec<_>>().join(", ")
+    }
+
+    #[test]
+    fn a_path_is_authorized_as_the_topic_that_it_acts_on() {
+        let state = registered();
+        let guid = format!("GET /schemas/guids/{}", state.by_id(1, None).expect("registered").guid);
+        for (line, expected) in [
+            ("GET /subjects/rides-value/versions/latest", "DESCRIBE rides"),
+            ("GET /contexts/.team/subjects/rides-key/versions", "DESCRIBE rides"),
+            ("GET /config/rides-value", "DESCRIBE rides"),
+            ("GET /associations/resources/-/rides", "DESCRIBE rides"),
+            ("POST /subjects/rides-value", "DESCRIBE rides"),
+            ("POST /subjects/rides-value/versions", "WRITE rides"),
+            ("PUT /config/rides-value", "ALTER_CONFIGS rides"),
+            // Two topics share this schema, and access to one of them is enough.
+            ("GET /schemas/ids/1", "DESCRIBE copies|rides"),
+            ("GET /schemas/ids/1/versions?subject=copies-value", "DESCRIBE copies|rides"),
+            (&guid, "DESCRIBE copies|rides"),
+            ("GET /schemas/ids/77", ""),
+            // Each context has its own IDs.
+            ("GET /contexts/.team/schemas/ids/1", "DESCRIBE own"),
+            ("GET /schemas/ids/1?subject=:.team:own-value", "DESCRIBE own"),
+            ("GET /schemas/ids/1?subject=own-value", "DESCRIBE own"),
+            ("GET /subjects/mine-value/versions/1", "DESCRIBE rides"),
+            ("POST /compatibility/subjects/mine-value/versions", "DESCRIBE rides"),
+            ("POST /subjects/mine-value/versions", "WRITE rides"),
+            ("POST /subjects/far-value/versions/1/tags", "WRITE mine, WRITE rides"),
+            ("DELETE /subjects/mine-value", "DELETE rides"),
+            ("GET /subjects/trips-value/versions/1", "DESCRIBE trips"),
+            ("GET /subjects/trips-value/versions/1?format=resolved", "DESCRIBE trips, DESCRIBE ids"),
+            ("GET /schemas/ids/3/schema?format=resolved", "DESCRIBE trips, DESCRIBE ids"),
+            ("GET /subjects", "DESCRIBE cluster"),
+            ("GET /schemas", "DESCRIBE cluster"),
+            ("PUT /config", "ALTER cluster"),
+            ("PUT /config/:.team:", "ALTER cluster"),
+            ("PUT /contexts/.team/mode", "ALTER cluster"),
+            ("DELETE /contexts/.team", "ALTER cluster"),
+            ("POST /associations", "ALTER cluster"),
+            ("GET /schemas/types", ""),
+            ("GET /config", ""),
+            ("GET /", ""),
         ] {
-            let needed = ask(path);
-            assert_eq!(needed.as_ref().map(|needed| needed.any_of.clone()), any_of, "{path}");
-            assert!(needed.is_none_or(|needed| needed.operation == Operation::Describe), "{path}");
+            assert_eq!(describe(&Needed::for_path(&state, &request(line, "not JSON"))), expected, "{line}");
         }
-        let guid = state.by_id(1, None).expect("registered").guid;
-        assert_eq!(ask(&format!("/schemas/guids/{guid}")).map(|needed| needed.any_of), topics(&["copies", "rides"]));
+    }
+
+    #[test]
+    fn references_aliases_and_imports_require_more() {
+        let state = registered();
+        for (line, body, expected) in [
+            ("POST /subjects/new-value/versions", REFERS, "DESCRIBE ids"),
+            ("POST /subjects/new-value", REFERS, "DESCRIBE ids"),
+            ("POST /compatibility/subjects/new-value/versions/1", REFERS, "DESCRIBE ids"),
+            ("PUT /config/new-value", r#"{"alias": "rides-value"}"#, "ALTER cluster"),
+            ("PUT /config/new-value", r#"{"compatibility": "NONE", "alias": null}"#, ""),
+            ("DELETE /config/mine-value", "", "ALTER cluster"),
+            ("DELETE /config/rides-value", "", ""),
+            ("PUT /mode/new-value", r#"{"mode": "import"}"#, "ALTER cluster"),
+            ("PUT /mode/new-value", r#"{"mode": "READONLY"}"#, ""),
+            ("POST /subjects/moved-value/versions", r#"{"schema": "\"int\"", "id": 9}"#, "ALTER cluster"),
+        ] {
+            assert_eq!(describe(&Needed::for_body(&state, &request(line, body))), expected, "{line} {body}");
+        }
     }
 }

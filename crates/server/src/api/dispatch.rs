@@ -186,7 +186,7 @@ fn handler(key: ApiKey) -> Option<Handler> {
         }),
         ApiKey::ListOffsets => |broker, caller, _, body| Ok(api::records::list_offsets::handle(broker, caller, decode(caller, body)?)),
         ApiKey::Metadata => |broker, caller, cx, body| Ok(api::topics::metadata::handle(broker, caller, cx.map(|cx| &cx.client), decode(caller, body)?)),
-        ApiKey::ApiVersions => |broker, caller, cx, body| Ok(api::cluster::api_versions::handle(broker, caller, &mut own(cx)?.client, &decode(caller, body)?)),
+        ApiKey::ApiVersions => |broker, caller, cx, body| Ok(api::cluster::api_versions::handle(broker, caller, own(cx)?, &decode(caller, body)?)),
         ApiKey::DescribeAcls => |broker, caller, _, body| Ok(api::cluster::acls::describe(broker, caller, &decode(caller, body)?)),
         ApiKey::CreateAcls => |broker, caller, _, body| Ok(api::cluster::acls::create(broker, caller, decode(caller, body)?)),
         ApiKey::DeleteAcls => |broker, caller, _, body| Ok(api::cluster::acls::delete(broker, caller, decode(caller, body)?)),

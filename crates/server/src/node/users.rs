@@ -2,11 +2,9 @@
 
 use super::Node;
 use crate::broker::Broker;
-use crate::request::audit::Decision;
-use authorizer::{Action, Operation, Principal, Resource};
+use authorizer::Action;
 use net::random_text;
 use security::{Accounts, BearerToken, ScramCredential, ScramHash, Secret};
-use std::net::IpAddr;
 use std::sync::Arc;
 
 /// The users of a node.
@@ -23,25 +21,16 @@ impl Node {
 }
 
 impl NodeUsers {
-    /// Whether a user may do something. The audit log hears of it, unless he only looks around.
+    /// Returns whether the ACLs allow `action`. Writes nothing to the audit log.
     #[must_use]
-    pub fn may(&self, user: &str, from: IpAddr, operation: Operation, resource: Resource<'_>) -> bool {
-        let principal = Principal { kind: "User", name: user };
-        let is_allowed = self.broker.rights.allow(&Action { principal, host: from, operation, resource });
-        if operation != Operation::Describe {
-            self.broker.rights.audit.tell_of(&Decision {
-                principal,
-                host: from,
-                client_id: "",
-                listener: "POSTGRES",
-                api: "Sql",
-                operation,
-                resource,
-                is_allowed,
-                because: &"of the rights on the topic",
-            });
-        }
-        is_allowed
+    pub fn allows(&self, action: &Action<'_>) -> bool {
+        self.broker.rights.allow(action)
+    }
+
+    /// Returns whether the ACLs allow `action`, and records the decision in the audit log under `api`.
+    #[must_use]
+    pub fn authorize(&self, api: &str, action: &Action<'_>) -> bool {
+        self.broker.rights.authorize_deferred(api, action)
     }
 }
 

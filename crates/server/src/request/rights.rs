@@ -13,6 +13,9 @@ use group::Sight;
 use metadata::MetadataImage;
 use std::sync::Arc;
 
+/// The topic that stores SQL statements.
+const SQL_TOPIC: &str = "_thalweg_sql";
+
 /// The rights of all callers.
 #[derive(Default)]
 pub(crate) struct Rights {
@@ -58,14 +61,14 @@ impl Rights {
 
     /// Whether this may be done.
     pub(crate) fn allow(&self, action: &Action<'_>) -> bool {
-        self.authorizer.as_ref().is_none_or(|kept| kept.current.load().decide(action).is_allowed)
+        self.authorizer.as_ref().is_none_or(|kept| verdict(&kept.current.load(), action).is_allowed)
     }
 
     /// Authorizes work that the broker does for a user outside of a request, and records it in the audit log as `api`.
     pub(crate) fn authorize_deferred(&self, api: &str, action: &Action<'_>) -> bool {
         let Some(kept) = &self.authorizer else { return true };
         let current = kept.current.load();
-        let Verdict { is_allowed, because } = current.decide(action);
+        let Verdict { is_allowed, because } = verdict(&current, action);
         let Action { principal, host, operation, resource } = *action;
         let (client_id, listener, because) = ("", "", &because);
         self.audit.tell_of(&Decision {
@@ -156,7 +159,20 @@ fn decide<'a>(
     operation: Operation,
     resource: Resource<'a>,
 ) -> Verdict<'a> {
-    authorizer.decide(&Action { principal: caller.principal(), host: caller.address(), operation, resource })
+    verdict(authorizer, &Action { principal: caller.principal(), host: caller.address(), operation, resource })
+}
+
+fn verdict<'a>(authorizer: &'a Authorizer, action: &Action<'a>) -> Verdict<'a> {
+    let verdict = authorizer.decide(action);
+    // Records of this topic name the user that a persistent query runs as, so a writer could act as any user.
+    if verdict.is_allowed && action.operation == Operation::Write && action.resource == Resource::topic(SQL_TOPIC) {
+        return authorizer.decide(&Action {
+            operation: Operation::ClusterAction,
+            resource: Resource::CLUSTER,
+            ..*action
+        });
+    }
+    verdict
 }
 
 fn denied(caller: &Caller, operation: Operation, resource: Resource<'_>) -> Refusal {

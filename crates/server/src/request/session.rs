@@ -112,6 +112,13 @@ impl Session {
         (identity.principal, identity.proof) = (principal, proof);
     }
 
+    /// Authorizes all further requests as `principal` at `address`. Such a connection cannot create delegation tokens.
+    pub(crate) fn act_for(&mut self, principal: Principal, address: IpAddr) {
+        self.become_user(principal, Proof::Token);
+        let identity = Arc::make_mut(&mut self.identity);
+        (identity.address, identity.host) = (address.to_canonical(), format!("/{}", address.to_canonical()));
+    }
+
     /// Whether it may still be anybody.
     pub(crate) fn is_stranger(&self) -> bool {
         self.login.as_ref().is_some_and(|login| !login.is_done())

@@ -113,7 +113,7 @@ impl Catalog {
             name: name.text.clone(),
             is_table: create.is_table,
             topic,
-            partitions: options.number("PARTITIONS")?,
+            topic_settings: options.topic_settings(create.is_table && plan.windowing().is_none())?,
             is_read_only: false,
             time: options.time(&columns)?,
             columns,

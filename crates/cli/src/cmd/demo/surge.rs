@@ -61,7 +61,7 @@ pub(super) fn run(bootstrap: &str, state_dir: &Path, in_sql: bool, once: bool) -
 /// Begins the queries that make the prices, and shows them.
 async fn run_queries(bootstrap: &str, folder: &Path, client: &Client) -> Result<Engine, Failure> {
     line(surge::SQL)?;
-    let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, folder)?;
+    let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, folder, None)?;
     let session = engine.entry().session(client.clone());
     for (_, statement) in sql::statements(surge::SQL) {
         session.change(statement).await?;

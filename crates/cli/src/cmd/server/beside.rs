@@ -26,19 +26,21 @@ pub(super) fn entrance(node: &Node) -> Result<Entrance, Failure> {
     let logins = logins.map(|(bootstrap, ways)| Logins { bootstrap, ways, subject_claim });
     let auditor = node.auditor();
     let audit = move |decided: &Decided<'_>| {
+        let (kind, name) = decided.principal.split_once(':').unwrap_or(("User", decided.principal));
         auditor(&Decision {
-            principal: authorizer::Principal { kind: "User", name: decided.user },
+            principal: authorizer::Principal { kind, name },
             host: decided.from,
             client_id: "",
             listener: "HTTP",
-            api: "SchemaRegistry",
+            api: decided.api,
             operation: decided.operation,
             resource: decided.resource,
             is_allowed: decided.is_allowed,
             because: &"of the rights on the topic or the cluster",
         });
     };
-    Ok(Entrance { anonymous, logins, audit: Some(Arc::new(audit)), tls, may_be_insecure })
+    let node = are_judged.then(|| super::own_cluster(node)).transpose()?;
+    Ok(Entrance { anonymous, logins, node, audit: Some(Arc::new(audit)), tls, may_be_insecure })
 }
 
 /// The cluster's schemas, for topics whose records have to name them.

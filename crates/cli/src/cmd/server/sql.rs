@@ -3,13 +3,12 @@
 use super::beside::entrance;
 use super::own_cluster;
 use crate::output::Failure;
-use authorizer::{Operation, Resource};
+use authorizer::{Action, Operation, Principal, Resource};
 use http_server::{Listener, Protection, Service};
-use queries::{Engine, PostgresUsers};
+use queries::{Authorizer, Engine, User};
 use registry::Anonymous;
 use security::Accounts;
 use server::{Node, NodeUsers};
-use std::net::IpAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -19,17 +18,21 @@ pub(super) struct Sql {
     _engine: Engine,
 }
 
-/// The node's users, as clients of Postgres log in.
-struct Users(NodeUsers);
+/// The node's ACLs.
+struct Acls(NodeUsers);
 
-impl PostgresUsers for Users {
-    fn accounts(&self) -> &dyn Accounts {
-        &self.0
+impl Authorizer for Acls {
+    fn allows(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
+        action(user, operation, resource).is_some_and(|action| self.0.allows(&action))
     }
 
-    fn may(&self, user: &str, from: IpAddr, operation: Operation, topic: &str) -> bool {
-        self.0.may(user, from, operation, Resource::topic(topic))
+    fn authorize(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
+        action(user, operation, resource).is_some_and(|action| self.0.authorize("Sql", &action))
     }
+}
+
+fn action<'a>(user: &'a User, operation: Operation, resource: Resource<'a>) -> Option<Action<'a>> {
+    Some(Action { principal: Principal::parse(&user.principal)?, host: user.host, operation, resource })
 }
 
 /// The folder of the engine's state, beside that of the topics: Kafka opens that only where nothing else is in it.
@@ -45,14 +48,15 @@ impl Sql {
         let entrance = entrance(node)?;
         let (has_users, tls) = (!matches!(entrance.anonymous, Anonymous::Trusted), entrance.tls.clone());
         let listener = entrance.listen(rest).map_err(Failure::said)?;
-        let engine = Engine::start(own_cluster(node)?, folder)?;
+        let acls = node.for_users().are_judged.then(|| Arc::new(Acls(node.users())) as Arc<dyn Authorizer>);
+        let engine = Engine::start(own_cluster(node)?, folder, acls)?;
         let entry = engine.entry();
         let serve = move |listener| queries::serve(listener, entry, entrance);
         let rest = Service::start("sql", listener, serve).map_err(Failure::said)?;
         tracing::info!(address = rest.url(), "SQL");
         let mut listeners = vec![rest];
         if let Some(address) = postgres {
-            let users = has_users.then(|| Arc::new(Users(node.users())) as Arc<dyn PostgresUsers>);
+            let users = has_users.then(|| Arc::new(node.users()) as Arc<dyn Accounts + Send + Sync>);
             let protection = Protection { users_log_in: has_users, hides_passwords: true, ..Protection::default() };
             let listener = Listener::open(address, &protection).map_err(Failure::said)?;
             let entry = engine.entry();

@@ -4,21 +4,24 @@
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
 use crate::broker::Broker;
 use crate::request::answer::ReplyTo;
-use crate::request::caller::Caller;
+use crate::request::caller::{Caller, Principal};
+use crate::request::session::Session;
+use authorizer::{Operation, Resource};
 use base::{ErrorCode, Refusal};
-use net::{ClientSoftware, Reply};
+use net::{ClientSoftware, ConnContext, Reply};
 use protocol::ApiKey;
+use protocol::extension::IDENTITY;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::{
     ApiVersion, ApiVersionsResponse, FinalizedFeatureKey, SupportedFeatureKey,
 };
-use protocol::wire::Refusing;
+use protocol::wire::{Refusing, UnknownTags};
 use std::borrow::Cow;
 
 pub(crate) fn handle(
     broker: &Broker,
     caller: &Caller,
-    software: &mut ClientSoftware,
+    cx: &mut ConnContext<Session>,
     request: &ApiVersionsRequest<'_>,
 ) -> Reply {
     if caller.version() >= 3 {
@@ -26,7 +29,7 @@ pub(crate) fn handle(
             return caller
                 .refuse(request, &Refusal::new(ErrorCode::InvalidRequest, "a client's name and version are words"));
         }
-        *software = ClientSoftware {
+        cx.client = ClientSoftware {
             name: request.client_software_name.to_string(),
             version: request.client_software_version.to_string(),
         };
@@ -44,7 +47,29 @@ pub(crate) fn handle(
             return caller.refuse(request, &Refusal::new(ErrorCode::RebootstrapRequired, why));
         }
     }
-    caller.now(&response(broker, caller))
+    match request.unknown_tags.get(IDENTITY).map(|wanted| identity(caller, &mut cx.session, wanted)).transpose() {
+        Ok(tags) => {
+            caller.now(&ApiVersionsResponse { unknown_tags: tags.unwrap_or_default(), ..response(broker, caller) })
+        }
+        Err(refusal) => caller.refuse(request, &refusal),
+    }
+}
+
+/// Sets the connection's identity unless `wanted` is empty, and returns it. See [`IDENTITY`].
+fn identity(caller: &Caller, session: &mut Session, wanted: &[u8]) -> Result<UnknownTags, Refusal> {
+    if session.is_stranger() {
+        return Err(Refusal::new(ErrorCode::IllegalSaslState, "a connection has no identity before it authenticates"));
+    }
+    if !wanted.is_empty() {
+        caller.check(Operation::ClusterAction, Resource::CLUSTER)?;
+        let parts = std::str::from_utf8(wanted).ok().and_then(|text| text.split_once(' '));
+        let parsed = parts.and_then(|(host, name)| Some((host.parse().ok()?, authorizer::Principal::parse(name)?)));
+        let invalid = || Refusal::new(ErrorCode::InvalidRequest, "an identity has the form `HOST TYPE:NAME`");
+        let (host, principal) = parsed.ok_or_else(invalid)?;
+        session.act_for(Principal::new(principal.kind.to_owned(), principal.name.to_owned()), host);
+    }
+    let identity = session.identity();
+    Ok(UnknownTags::with(IDENTITY, format!("{} {}", identity.address, identity.principal).into_bytes()))
 }
 
 /// The answer to a version of ApiVersions that we do not know: version 0, with the error and what we do know (KIP-511).

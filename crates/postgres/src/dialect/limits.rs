@@ -1,0 +1,175 @@
+//! Limits on what one query can use: stack depth, compiled size, and memory and time at run time.
+
+use super::select::Compiler;
+use super::{Result, refuse};
+use crate::datum::Datum;
+use sqlparser::keywords::Keyword;
+use sqlparser::tokenizer::{Token, TokenWithSpan};
+use std::cell::Cell;
+use std::sync::Arc;
+
+/// The most tokens in a query.
+const TOKENS_MAX: usize = 100_000;
+/// The limit on [`syntax_depth`].
+const SYNTAX_DEPTH_MAX: usize = 400;
+/// The limit on nested expressions, queries and joins, after `WITH` queries are expanded.
+const COMPILED_DEPTH_MAX: usize = 200;
+/// The limit on compiled expressions, queries and catalog rows. Expansion can make it exponential in the text.
+const COMPILED_SIZE_MAX: usize = 500_000;
+/// The limit on one computed value, in bytes. An array of a million numbers fits.
+const VALUE_BYTES_MAX: usize = 64 << 20;
+/// The limit on arrays and records inside each other, as in Postgres.
+const VALUE_DEPTH_MAX: usize = 6;
+/// The work that a query may do: one unit for each evaluated expression and for each byte that it allocates.
+const WORK_MAX: usize = 2 << 30;
+
+fn too_deep<T>() -> Result<T> {
+    refuse("54001", "the query is nested too deeply; split it, or use IN (..) instead of many OR conditions")
+}
+
+/// Rejects a query whose syntax tree would be too large or too deep. The parser limits only its own recursion, and it
+/// builds chains such as `a OR b OR c` in a loop.
+pub(super) fn check_tokens(tokens: &[TokenWithSpan]) -> Result<()> {
+    let significant = || tokens.iter().map(|token| &token.token).filter(|one| !matches!(one, Token::Whitespace(_)));
+    if significant().count() > TOKENS_MAX {
+        return refuse("54000", format!("the query has more than {TOKENS_MAX} tokens"));
+    }
+    if syntax_depth(significant()) > SYNTAX_DEPTH_MAX { too_deep() } else { Ok(()) }
+}
+
+/// The tokens between one pair of brackets.
+#[derive(Default)]
+struct Level {
+    /// Set operators, whose chains continue across commas.
+    set_operators: usize,
+    /// Operators in the current comma-separated item.
+    operators: usize,
+    /// The depth of the deepest bracket in the current item.
+    inner: usize,
+    /// The depth of the deepest earlier item.
+    earlier: usize,
+}
+
+impl Level {
+    fn item_depth(&self) -> usize {
+        self.earlier.max(self.operators + self.inner)
+    }
+
+    fn depth(&self) -> usize {
+        1 + self.set_operators + self.item_depth()
+    }
+}
+
+/// Returns an upper bound on the depth of the syntax tree. Every token that could be an operator counts as one.
+fn syntax_depth<'t>(tokens: impl Iterator<Item = &'t Token>) -> usize {
+    use Keyword as K;
+    let (mut level, mut outer) = (Level::default(), Vec::<Level>::new());
+    for token in tokens {
+        match token {
+            Token::LParen | Token::LBracket | Token::LBrace => outer.push(std::mem::take(&mut level)),
+            Token::RParen | Token::RBracket | Token::RBrace => {
+                let depth = level.depth();
+                level = outer.pop().unwrap_or_default();
+                (level.operators, level.inner) = (level.operators + 1, level.inner.max(depth));
+            }
+            Token::Comma => (level.earlier, level.operators, level.inner) = (level.item_depth(), 0, 0),
+            Token::Number(..) | Token::SingleQuotedString(_) | Token::Placeholder(_) | Token::Period => {}
+            Token::Word(word) => match word.keyword {
+                K::UNION | K::EXCEPT | K::INTERSECT | K::MINUS => level.set_operators += 1,
+                K::NoKeyword
+                | K::CASE
+                | K::WHEN
+                | K::THEN
+                | K::ELSE
+                | K::END
+                | K::AS
+                | K::NULL
+                | K::TRUE
+                | K::FALSE => {}
+                _ => level.operators += 1,
+            },
+            _ => level.operators += 1,
+        }
+    }
+    outer.iter().chain([&level]).map(Level::depth).sum()
+}
+
+impl Compiler<'_> {
+    /// Compiles a part that adds `levels` to the depth of the call stack.
+    pub(super) fn nested<T>(&mut self, levels: usize, compile: impl FnOnce(&mut Self) -> Result<T>) -> Result<T> {
+        self.grow(levels)?;
+        if self.depth + levels > COMPILED_DEPTH_MAX {
+            return too_deep();
+        }
+        self.depth += levels;
+        let compiled = compile(self);
+        self.depth -= levels;
+        compiled
+    }
+
+    /// Accounts for `size` more compiled parts.
+    pub(super) fn grow(&mut self, size: usize) -> Result<()> {
+        self.size += size;
+        if self.size > COMPILED_SIZE_MAX { refuse("54001", "the query is too complex; split it") } else { Ok(()) }
+    }
+}
+
+/// The work that a running query has done.
+#[derive(Default)]
+pub(crate) struct Budget(Cell<usize>);
+
+impl Budget {
+    pub(crate) fn charge(&self, work: usize) -> Result<()> {
+        self.0.set(self.0.get().saturating_add(work));
+        if self.0.get() > WORK_MAX {
+            return refuse("54000", "the query needs too much memory or time; add a condition or LIMIT");
+        }
+        Ok(())
+    }
+
+    /// Charges for `count` new rows of `width` values.
+    pub(crate) fn charge_rows(&self, count: usize, width: usize) -> Result<()> {
+        self.charge(count.saturating_mul((width + 1) * size_of::<Datum>()))
+    }
+
+    /// Charges for the result of an expression. A value that is shared with a row or a constant is charged already.
+    pub(crate) fn charge_value(&self, value: &Datum) -> Result<()> {
+        let is_new = match value {
+            Datum::Text(text) => Arc::strong_count(text) == 1,
+            Datum::Bytes(bytes) => Arc::strong_count(bytes) == 1,
+            Datum::Array(items) => Arc::strong_count(items) == 1,
+            Datum::Record(fields) => Arc::strong_count(fields) == 1,
+            _ => false,
+        };
+        let mut bytes = 0;
+        if is_new {
+            measure(value, 0, &mut bytes)?;
+        }
+        self.charge(size_of::<Datum>() / 4 + bytes)
+    }
+}
+
+/// Adds the size of `value` to `bytes`, and stops at the first limit.
+fn measure(value: &Datum, depth: usize, bytes: &mut usize) -> Result<()> {
+    *bytes += size_of::<Datum>() + value.text_bytes();
+    check_size(*bytes)?;
+    match value {
+        Datum::Array(_) | Datum::Record(_) if depth == VALUE_DEPTH_MAX => {
+            refuse("54000", format!("a value has more than {VALUE_DEPTH_MAX} levels of arrays and records"))
+        }
+        Datum::Array(items) => items.iter().try_for_each(|item| measure(item, depth + 1, bytes)),
+        Datum::Record(fields) => fields.iter().try_for_each(|(_, field)| measure(field, depth + 1, bytes)),
+        _ => Ok(()),
+    }
+}
+
+/// Rejects a value of this size. Functions that multiply their input call this before they allocate.
+pub(super) fn check_size(bytes: usize) -> Result<()> {
+    if bytes > VALUE_BYTES_MAX { refuse("54000", "a computed value is larger than 64 MiB") } else { Ok(()) }
+}
+
+/// Rejects `values` if together they are larger than one value may be.
+pub(super) fn check_total(values: &[Datum]) -> Result<()> {
+    let mut bytes = 0;
+    values.iter().try_for_each(|value| measure(value, 0, &mut bytes))
+}

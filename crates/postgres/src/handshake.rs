@@ -1,0 +1,170 @@
+//! The start of a connection: TLS negotiation, cancel requests and authentication with SCRAM-SHA-256 (RFC 7677).
+//!
+//! Only a successful [`Handshake`] creates a [`Connection`], so an unauthenticated client cannot run a statement.
+
+use crate::messages::{Reader, Writer, take_message, write_error};
+use crate::{Broken, Connection, Key};
+use security::{Accounts, ScramHash, ServerLogin, Step};
+
+/// Codes that take the place of the protocol version in the first message.
+const SSL_REQUEST: i32 = 80_877_103;
+const GSS_REQUEST: i32 = 80_877_104;
+const CANCEL_REQUEST: i32 = 80_877_102;
+
+const SCRAM: &str = "SCRAM-SHA-256";
+
+/// The size limit for messages of an unauthenticated client, in bytes.
+const MESSAGE_BYTES_MAX: usize = 16 * 1024;
+
+/// A connection that has not authenticated yet.
+pub struct Handshake<'a> {
+    key: Key,
+    accounts: Option<&'a dyn Accounts>,
+    offers_tls: bool,
+    input: Vec<u8>,
+    /// Set by the startup message.
+    login: Option<Box<Login<'a>>>,
+}
+
+struct Login<'a> {
+    accounts: &'a dyn Accounts,
+    user: String,
+    exchange: ServerLogin,
+    has_started: bool,
+}
+
+/// The state of a handshake after some input.
+pub enum Progress<'a> {
+    /// More input is needed.
+    Pending(Handshake<'a>),
+    /// Send the output, then continue over TLS.
+    Encrypt(Handshake<'a>),
+    /// The client cancels the statement of the connection with this key. Close this connection.
+    Cancel(Key),
+    /// Authentication failed. Send the output and close the connection.
+    Rejected,
+    /// The client can run statements. The connection may already have input and output.
+    Ready(Box<Connection>),
+}
+
+impl<'a> Handshake<'a> {
+    /// Starts a handshake. Without `accounts`, every client is accepted. `key` must be unpredictable: it lets any
+    /// client cancel the statements of this connection.
+    #[must_use]
+    pub fn new(key: Key, accounts: Option<&'a dyn Accounts>, offers_tls: bool) -> Handshake<'a> {
+        Handshake { key, accounts, offers_tls, input: Vec::new(), login: None }
+    }
+
+    /// Processes bytes from the client, and appends the response to `output`.
+    ///
+    /// # Errors
+    /// Returns [`Broken`] if the client violates the protocol.
+    pub fn receive(mut self, bytes: &[u8], output: &mut Vec<u8>) -> Result<Progress<'a>, Broken> {
+        self.input.extend_from_slice(bytes);
+        while let Some((kind, body)) = take_message(&mut self.input, self.login.is_some(), MESSAGE_BYTES_MAX)? {
+            let progress = match self.login.take() {
+                None => self.start(&mut Reader(&body), output)?,
+                Some(login) if kind == b'p' => self.authenticate(login, &mut Reader(&body), output)?,
+                Some(_) => return Err(Broken("a client has to log in first")),
+            };
+            let Progress::Pending(next) = progress else { return Ok(progress) };
+            self = next;
+        }
+        Ok(Progress::Pending(self))
+    }
+
+    fn start(mut self, body: &mut Reader<'_>, output: &mut Vec<u8>) -> Result<Progress<'a>, Broken> {
+        match body.int32()? {
+            SSL_REQUEST if std::mem::take(&mut self.offers_tls) => {
+                if !self.input.is_empty() {
+                    return Err(Broken("nothing may follow a request to encrypt in clear text"));
+                }
+                output.push(b'S');
+                return Ok(Progress::Encrypt(self));
+            }
+            SSL_REQUEST | GSS_REQUEST => output.push(b'N'),
+            CANCEL_REQUEST => return Ok(Progress::Cancel((body.int32()?, body.int32()?))),
+            version if version >> 16 == 3 => {
+                let Some(accounts) = self.accounts else { return Ok(self.accept(None)) };
+                let mut user = "";
+                loop {
+                    match body.text()? {
+                        "" => break,
+                        "user" => user = body.text()?,
+                        _ => drop(body.text()?),
+                    }
+                }
+                let exchange = ServerLogin::of_user(ScramHash::Sha256, user);
+                self.login = Some(Box::new(Login { accounts, user: user.to_owned(), exchange, has_started: false }));
+                write_authentication(output, 10, format!("{SCRAM}\0\0").as_bytes());
+            }
+            _ => return Err(Broken("only version 3 of the protocol is spoken here")),
+        }
+        Ok(Progress::Pending(self))
+    }
+
+    fn authenticate(
+        mut self,
+        mut login: Box<Login<'a>>,
+        body: &mut Reader<'_>,
+        output: &mut Vec<u8>,
+    ) -> Result<Progress<'a>, Broken> {
+        let mut message = body.0;
+        if !std::mem::replace(&mut login.has_started, true) {
+            if body.text()? != SCRAM {
+                return Err(Broken("clients log in by SCRAM-SHA-256"));
+            }
+            let length = usize::try_from(body.int32()?).map_err(|_| Broken("a login has a first message"))?;
+            message = body.bytes(length)?;
+        }
+        Ok(match login.exchange.step(message, login.accounts) {
+            Ok(Step::Continue(challenge)) => {
+                write_authentication(output, 11, &challenge);
+                self.login = Some(login);
+                Progress::Pending(self)
+            }
+            Ok(Step::Done(proof, authenticated)) => {
+                write_authentication(output, 12, &proof);
+                self.accept(Some(authenticated.user))
+            }
+            Err(_) => {
+                let message = format!("password authentication failed for user \"{}\"", login.user);
+                write_error(output, "28P01", &message, None);
+                Progress::Rejected
+            }
+        })
+    }
+
+    fn accept(self, user: Option<String>) -> Progress<'a> {
+        let mut connection = Connection::new(user, self.input);
+        let output = connection.output();
+        write_authentication(output, 0, &[]);
+        for (name, value) in [
+            ("server_version", crate::VERSION),
+            ("server_encoding", "UTF8"),
+            ("client_encoding", "UTF8"),
+            ("DateStyle", "ISO, MDY"),
+            ("TimeZone", "UTC"),
+            ("integer_datetimes", "on"),
+            ("standard_conforming_strings", "on"),
+        ] {
+            Writer::message(output, b'S', |to| {
+                to.text(name);
+                to.text(value);
+            });
+        }
+        Writer::message(output, b'K', |to| {
+            to.int32(self.key.0);
+            to.int32(self.key.1);
+        });
+        connection.ready();
+        Progress::Ready(Box::new(connection))
+    }
+}
+
+fn write_authentication(output: &mut Vec<u8>, code: i32, data: &[u8]) {
+    Writer::message(output, b'R', |to| {
+        to.int32(code);
+        to.raw(data);
+    });
+}

@@ -1,0 +1,116 @@
+//! Authorization of SQL users.
+//!
+//! The engine connects to the brokers as the node. It therefore checks the ACLs of the user that it works for: when a
+//! statement is executed, and every few seconds while a persistent query runs.
+
+use crate::error::Error;
+use crate::registered::Registered;
+use authorizer::{Operation, Resource};
+use schemas::Schema;
+use schemas::rest::{Needed, Of};
+use serde::{Deserialize, Serialize};
+use sql::{Catalog, Persistent, Schemas, WrittenSchema};
+use std::collections::BTreeSet;
+use std::net::IpAddr;
+use std::sync::Arc;
+use std::time::Duration;
+
+/// How long a session or a persistent query takes to notice a change of ACLs.
+pub(crate) const RECHECK_INTERVAL: Duration = Duration::from_secs(5);
+
+/// An authenticated user.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct User {
+    /// The principal, such as `User:alice`.
+    pub principal: String,
+    /// The address that the user connected from.
+    pub host: IpAddr,
+}
+
+/// The cluster's ACLs.
+pub trait Authorizer: Send + Sync {
+    /// Returns whether the ACLs allow an operation. Writes nothing to the audit log.
+    fn allows(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool;
+
+    /// Returns whether the ACLs allow an operation, and records the decision in the audit log.
+    fn authorize(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool;
+}
+
+/// The permissions of one user.
+#[derive(Clone)]
+pub(crate) struct Permissions {
+    pub(crate) user: User,
+    pub(crate) authorizer: Arc<dyn Authorizer>,
+    pub(crate) schemas: Arc<Registered>,
+}
+
+impl Permissions {
+    pub(crate) fn allows(&self, operation: Operation, resource: Resource<'_>) -> bool {
+        self.authorizer.allows(&self.user, operation, resource)
+    }
+
+    pub(crate) fn require(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Error> {
+        if self.authorizer.authorize(&self.user, operation, resource) {
+            return Ok(());
+        }
+        Err(Error::Forbidden(format!("{} is not authorized to {operation} {resource}", self.user.principal)))
+    }
+
+    /// Requires one of `choices`. If none is allowed, the error and the audit log name the first.
+    pub(crate) fn require_any(&self, choices: &[(Operation, Resource<'_>)]) -> Result<(), Error> {
+        let allowed = choices.iter().find(|(operation, resource)| self.allows(*operation, *resource));
+        allowed.or(choices.first()).map_or(Ok(()), |(operation, resource)| self.require(*operation, *resource))
+    }
+
+    pub(crate) fn require_read(&self, topics: &[String]) -> Result<(), Error> {
+        topics.iter().try_for_each(|topic| self.require(Operation::Read, Resource::topic(topic)))
+    }
+
+    /// Requires READ on the query's sources and WRITE on its result topic.
+    pub(crate) fn require_to_run(&self, query: &Persistent) -> Result<(), Error> {
+        self.require_read(&query.topics())?;
+        self.require(Operation::Write, Resource::topic(&query.into.topic))
+    }
+
+    /// Requires what the schema registry would require for an operation on `subject`.
+    pub(crate) fn require_on_subject(&self, operation: Operation, subject: &str) -> Result<(), Error> {
+        let state = self.schemas.state().map_err(Error::Said)?;
+        Needed::on_subject(&state, operation, subject).iter().try_for_each(|needed| self.require_needed(needed))
+    }
+
+    fn require_needed(&self, needed: &Needed) -> Result<(), Error> {
+        let choices = needed.any_of.iter().map(|of| match of {
+            Of::Topic(name) => (needed.operation, Resource::topic(name)),
+            Of::Cluster => (needed.operation, Resource::CLUSTER),
+        });
+        self.require_any(&choices.collect::<Vec<_>>())
+    }
+
+    /// Removes the streams and tables whose topics the user may not describe, and returns their names.
+    pub(crate) fn hide_sources(&self, catalog: &mut Catalog) -> BTreeSet<String> {
+        let hidden = catalog.sources().filter(|of| !self.allows(Operation::Describe, Resource::topic(&of.topic)));
+        let hidden: BTreeSet<String> = hidden.map(|source| source.name.clone()).collect();
+        hidden.iter().for_each(|name| catalog.forget_source(name));
+        hidden
+    }
+}
+
+/// The schemas that the user's declarations may take their columns from.
+impl Schemas for Permissions {
+    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, String> {
+        if let Some(needed) = Needed::on_any(&self.schemas.state()?.subjects_with(id, None)) {
+            self.require_needed(&needed).map_err(|error| error.to_string())?;
+        }
+        self.schemas.by_id(id)
+    }
+
+    fn latest_id(&self, subject: &str) -> Result<Option<i32>, String> {
+        self.require_on_subject(Operation::Describe, subject).map_err(|error| error.to_string())?;
+        self.schemas.latest_id(subject)
+    }
+
+    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, String> {
+        self.require_on_subject(Operation::Describe, &schema.subject).map_err(|error| error.to_string())?;
+        self.schemas.id_of(schema)
+    }
+}

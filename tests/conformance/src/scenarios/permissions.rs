@@ -1,0 +1,201 @@
+//! Services in a node's process authorize each request as the user and the host that it came from.
+
+use super::commands::program;
+use conformance::fault::{During, Fault, ensure};
+use conformance::node::Kind;
+use conformance::process::{CLIENT_DEADLINE, Running, run, until};
+use conformance::rig::Scene;
+use serde_json::{Value, json};
+use std::path::PathBuf;
+use std::process::Command;
+
+const ADMIN: &str = "admin:a:dmin";
+const ALICE: &str = "alice:ali";
+/// The address that requests come from. The node connects to itself from 127.0.0.1.
+const HOME: &str = "127.0.0.2";
+const ELSEWHERE: &str = "127.0.0.3";
+
+/// A node with an authorizer, the topics `rides` and `fares`, and all HTTP services.
+struct Node {
+    program: PathBuf,
+    process: Running,
+    bootstrap: String,
+    dir: PathBuf,
+    registry: String,
+    proxy: String,
+    sql: String,
+}
+
+impl Node {
+    fn start(scene: &Scene<'_>) -> Result<Node, Fault> {
+        if scene.rig.target == Kind::Kafka {
+            return Err(Fault::Skipped("Apache Kafka has no HTTP services".to_owned()));
+        }
+        let program = program(scene)?;
+        let [registry, proxy, sql] = [(); 3].map(|()| format!("127.0.0.1:{}", scene.port()));
+        let mut command = Command::new(&program);
+        command.args(["server", "--data", "data", "--schema-registry", &registry, "--rest-proxy", &proxy]);
+        command.args(["--sql", &sql, "--set", "group.initial.rebalance.delay.ms=0"]);
+        command.args(super::http::with_users().iter().flat_map(|config| ["--set", config]));
+        let process = Running::start(command.current_dir(&scene.folder), &scene.path("node.log"))?;
+        let bootstrap = process.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+        let login = "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.jaas.config=\
+            org.apache.kafka.common.security.plain.PlainLoginModule required username=\"admin\" password=\"a:dmin\";\n";
+        std::fs::write(scene.path("admin.properties"), login).during("the client's configuration")?;
+        let node = Node { program, process, bootstrap, dir: scene.folder.clone(), registry, proxy, sql };
+        node.admin("topic create rides fares")?;
+        Ok(node)
+    }
+
+    /// Runs a CLI command as the super user.
+    fn admin(&self, words: &str) -> Result<String, Fault> {
+        let mut command = Command::new(&self.program);
+        command.args(words.split(' ')).args(["-b", &self.bootstrap, "--command-config", "admin.properties"]);
+        run(command.current_dir(&self.dir), CLIENT_DEADLINE).map(|said| said.text())
+    }
+
+    /// Sends `METHOD ADDRESS/PATH` from `host`, checks the status, and returns the body.
+    fn expect(&self, status: u16, (user, host): (&str, &str), line: &str, body: &Value) -> Result<String, Fault> {
+        let (method, url) = line.split_once(' ').unwrap_or(("GET", line));
+        let mut command = Command::new("curl");
+        command.args(["-sS", "-w", "%{http_code}", "--interface", host, "-u", user, "-X", method, url]);
+        if !body.is_null() {
+            command.args(["-H", "Content-Type: application/json", "-d", &body.to_string()]);
+        }
+        let response = run(&mut command, CLIENT_DEADLINE)?.text();
+        let is_expected = response.ends_with(&status.to_string());
+        ensure(is_expected, || format!("{user} at {host}: {line} {body}: expected {status}, got {response}"))?;
+        Ok(response)
+    }
+
+    fn sql(&self, status: u16, user: &str, statement: &str) -> Result<String, Fault> {
+        self.expect(status, (user, HOME), &format!("POST {}/ksql", self.sql), &json!({ "ksql": statement }))
+    }
+
+    /// Stops the node, and checks that for each list of words the audit log has a denial that contains them all.
+    fn stop_and_audit(self, denials: &[&[&str]]) -> Result<(), Fault> {
+        let status = self.process.terminate(CLIENT_DEADLINE)?;
+        ensure(status.success(), || format!("the node exited with {status}"))?;
+        let audit = std::fs::read_to_string(self.dir.join("audit.log")).during("the audit log")?;
+        denials.iter().try_for_each(|words| {
+            let matches = |line: &str| words.iter().chain(&["\"allowed\":false"]).all(|word| line.contains(word));
+            ensure(audit.lines().any(matches), || format!("the audit log has no denial with {words:?}: {audit}"))
+        })
+    }
+}
+
+pub(super) fn of_hosts(scene: &Scene<'_>) -> Result<(), Fault> {
+    let node = Node::start(scene)?;
+    node.admin(&format!("acl allow alice produce --topic rides --host {HOME}"))?;
+    node.admin("acl allow alice produce --topic fares --host 127.0.0.1")?;
+    let schema = json!({ "schema": "\"string\"" });
+    for (host, topic, status) in [(HOME, "rides", 200), (ELSEWHERE, "rides", 403), (HOME, "fares", 403)] {
+        node.expect(status, (ALICE, host), &format!("{}/topics/{topic}/partitions", node.proxy), &Value::Null)?;
+        let register = format!("POST {}/subjects/{topic}-value/versions", node.registry);
+        node.expect(status, (ALICE, host), &register, &schema)?;
+    }
+    node.stop_and_audit(&[
+        &["User:alice", ELSEWHERE, "rest-proxy", "TOPIC:rides"],
+        &["User:alice", HOME, "TOPIC:fares"],
+    ])
+}
+
+pub(super) fn of_schemas(scene: &Scene<'_>) -> Result<(), Fault> {
+    let node = Node::start(scene)?;
+    node.admin("acl allow alice all --topic rides")?;
+    let secret = json!({ "schema": r#"{"type":"fixed","name":"Secret","size":4}"# });
+    let reference = json!([{ "name": "Secret", "subject": "fares-value", "version": 1 }]);
+    let alias = json!({ "alias": "fares-value" });
+    for (status, user, method, path, body) in [
+        (200, ADMIN, "POST", "subjects/fares-value/versions", secret.clone()),
+        (
+            403,
+            ALICE,
+            "POST",
+            "subjects/rides-value/versions",
+            json!({ "schema": "\"Secret\"", "references": reference }),
+        ),
+        (403, ALICE, "POST", "subjects/fares-value/versions", json!({ "schema": 7 })),
+        (403, ALICE, "PUT", "mode/rides-value", json!({ "mode": "IMPORT" })),
+        (403, ALICE, "PUT", "config/rides-key", alias.clone()),
+        (200, ALICE, "PUT", "config/rides-key", json!({ "compatibility": "NONE" })),
+        (200, ADMIN, "PUT", "config/rides-key", alias),
+        (403, ALICE, "GET", "subjects/rides-key/versions/1", Value::Null),
+        (403, ALICE, "DELETE", "subjects/rides-key", Value::Null),
+        (200, ALICE, "POST", "subjects/rides-value/versions", json!({ "schema": "\"int\"" })),
+    ] {
+        node.expect(status, (user, HOME), &format!("{method} {}/{path}", node.registry), &body)?;
+    }
+    node.stop_and_audit(&[&["User:alice", "SchemaRegistry", "DELETE", "TOPIC:fares"]])
+}
+
+pub(super) fn of_queries(scene: &Scene<'_>) -> Result<(), Fault> {
+    let node = Node::start(scene)?;
+    let declare = |name: &str| format!("CREATE STREAM {name} (n INT) WITH (KAFKA_TOPIC='{name}', FORMAT='JSON');");
+    let copy = |from: &str, to: &str| format!("CREATE STREAM {to} WITH (KAFKA_TOPIC='{to}') AS SELECT * FROM {from};");
+    node.admin("acl allow alice read --topic rides")?;
+    node.admin("acl allow alice describe --topic fares")?;
+    node.admin("acl allow alice write,create --topic mine")?;
+    node.admin("acl allow alice write --topic uncreated")?;
+    node.admin("acl allow alice write --topic _thalweg_sql")?;
+    for (status, user, statement) in [
+        (200, ALICE, declare("rides")),
+        (403, ALICE, declare("fares")),
+        (200, ADMIN, declare("fares")),
+        (403, ALICE, "DROP STREAM fares;".to_owned()),
+        (200, ADMIN, copy("fares", "hidden")),
+        (403, ALICE, copy("fares", "mine")),
+        (403, ALICE, copy("rides", "other")),
+        (403, ALICE, copy("rides", "uncreated")),
+        (403, ALICE, "TERMINATE ALL;".to_owned()),
+        (403, ALICE, "CREATE STREAM hidden (n INT) WITH (KAFKA_TOPIC='rides', FORMAT='JSON');".to_owned()),
+        (200, ALICE, copy("rides", "mine")),
+        (403, ALICE, "DROP STREAM mine DELETE TOPIC;".to_owned()),
+    ] {
+        node.sql(status, user, &statement)?;
+    }
+    let listed = node.sql(200, ALICE, "SHOW QUERIES; SHOW STREAMS;")?;
+    ensure(listed.contains("CSAS_MINE") && !listed.contains("HIDDEN"), || format!("alice sees {listed}"))?;
+    let records = format!("POST {}/v3/clusters/{}/topics/_thalweg_sql/records", node.proxy, cluster_id(&node)?);
+    let forged = node.expect(200, (ALICE, HOME), &records, &json!({ "value": { "type": "STRING", "data": "x" } }))?;
+    ensure(forged.contains("403"), || format!("alice wrote to the statements: {forged}"))?;
+
+    let await_state = |state: &str| {
+        let has_state = || Ok(node.sql(200, ALICE, "SHOW QUERIES;")?.contains(state).then_some(()));
+        until(CLIENT_DEADLINE, || format!("the query is not in state {state}"), has_state)
+    };
+    await_state("RUNNING")?;
+    node.admin("acl deny alice read --topic rides")?;
+    await_state("ERROR")?;
+    node.sql(200, ALICE, "DROP STREAM mine;")?;
+    node.stop_and_audit(&[
+        &["User:alice", HOME, "\"Sql\"", "READ", "TOPIC:rides"],
+        &["User:alice", "CREATE", "uncreated"],
+    ])
+}
+
+fn cluster_id(node: &Node) -> Result<String, Fault> {
+    let info = node.expect(200, (ALICE, HOME), &format!("{}/info", node.sql), &Value::Null)?;
+    let info: Value = serde_json::from_str(info.trim_end_matches("200")).unwrap_or_default();
+    Ok(info["KsqlServerInfo"]["kafkaClusterId"].as_str().unwrap_or_default().to_owned())
+}
+
+pub(super) fn topic_options_apply(scene: &Scene<'_>) -> Result<(), Fault> {
+    let node = Node::start(scene)?;
+    let declare = |topic: &str, options: &str| {
+        format!("CREATE STREAM s (n INT) WITH (KAFKA_TOPIC='{topic}', FORMAT='JSON', {options});")
+    };
+    for (topic, options, error) in [
+        ("new", "PARTITIONS=1, REPLICAS=3", "INVALID_REPLICATION_FACTOR"),
+        ("rides", "PARTITIONS=7", "already exists with PARTITIONS = 1"),
+        ("rides", "REPLICAS=2", "already exists with REPLICAS = 1"),
+        ("rides", "RETENTION_MS=5000", "already exists with RETENTION_MS = 604800000"),
+    ] {
+        let response = node.sql(400, ADMIN, &declare(topic, options))?;
+        ensure(response.contains(error), || format!("{options}: {response}"))?;
+    }
+    node.sql(200, ADMIN, &declare("new", "PARTITIONS=2, REPLICAS=1, RETENTION_MS=123456"))?;
+    let described = node.admin("topic describe new")?;
+    ensure(described.contains("123456"), || format!("the topic lacks its retention: {described}"))?;
+    node.stop_and_audit(&[])
+}
