@@ -9,12 +9,15 @@
 pub mod coordinator;
 pub mod files;
 pub mod heap;
+pub mod login;
 pub mod metadata_log;
 pub mod mutate;
 pub mod node;
 pub mod records;
 pub mod recovery;
+pub mod requests;
 pub mod schemas;
+pub mod sql;
 pub mod take;
 pub mod text;
 pub mod wire;
@@ -31,18 +34,26 @@ pub const TARGETS: &[(&str, Target)] = &[
     ("coordinator", coordinator::coordinator),
     ("embedded", coordinator::embedded),
     ("frame", wire::frame),
+    ("http", login::http),
     ("indexes", files::indexes),
+    ("jwt", login::jwt),
     ("message", wire::message),
     ("metadata", metadata_log::metadata),
     ("node", node::node),
     ("payload", records::payload),
+    ("postgres_session", sql::postgres_session),
+    ("postgres_sql", sql::postgres_sql),
+    ("postgres_startup", login::postgres_startup),
     ("properties", text::properties),
     ("pushed", text::pushed),
     ("recovery", recovery::recovery),
     ("registry", schemas::registry),
+    ("requests", requests::requests),
+    ("sasl", login::sasl),
     ("schema", schemas::schema),
     ("schema_data", schemas::schema_data),
     ("snapshot", metadata_log::snapshot),
+    ("sql", sql::sql),
     ("write_ahead", write_ahead::write_ahead),
 ];
 

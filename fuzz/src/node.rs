@@ -8,9 +8,10 @@ use crate::heap::bounded;
 use crate::take::Take;
 use base::{Clock, Monotonic, NodeId, Timestamp, Uuid};
 use config::{NodeConfig, Properties};
-use net::Reply;
+use net::{Address, Answered, Gone, Outbound, PeerError, Peers, Reply, Watch};
+use protocol::metadata_record::MetadataRecord;
 use record::control::{Voter, VoterEndpoint, Voters};
-use server::{Environment, InTurn, Network, SteppedConnection, SteppedNode};
+use server::{Environment, InTurn, Lanes, Network, SteppedNode};
 use std::future::Future;
 use std::path::Path;
 use std::pin::Pin;
@@ -27,13 +28,35 @@ const TURNS: usize = 4;
 /// request.
 const NODE: usize = 512 << 20;
 /// Where it keeps its files.
-const DIR: &str = "/d";
+pub(crate) const DIR: &str = "/d";
+pub(crate) const DIRECTORY_ID: u128 = 555;
+pub(crate) const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// When it starts.
 const START_MS: u64 = 1_750_000_000_000;
 
 /// Time that passes when the input says so.
+#[derive(Debug, Default)]
+pub(crate) struct InputClock(AtomicU64);
+
+impl InputClock {
+    pub(crate) fn advance(&self, millis: u64) {
+        self.0.fetch_add(millis, Relaxed);
+    }
+}
+
+/// Other nodes, which requests can register but which never answer.
 #[derive(Debug)]
-struct InputClock(AtomicU64);
+struct Unreachable;
+
+impl Peers for Unreachable {
+    fn ask(&self, _: &Address, _: Outbound, answered: Answered) {
+        answered(Err(PeerError::Silent));
+    }
+
+    fn watch(&self, _: &Address, _: Gone) -> Watch {
+        Box::new(())
+    }
+}
 
 impl Clock for InputClock {
     fn wall(&self) -> Timestamp {
@@ -53,23 +76,37 @@ pub fn node(data: &[u8]) {
     bounded(data.len(), NODE, || run(Take(data)));
 }
 
-fn run(mut take: Take<'_>) {
-    let disk = FaultyMemDisk::new(1);
-    format(&disk);
-    let clock = Arc::new(InputClock(AtomicU64::new(0)));
-    let environment = Environment {
-        clock: Arc::clone(&clock) as Arc<dyn Clock>,
-        disk: Arc::new(disk),
+pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Environment {
+    Environment {
+        clock: Arc::clone(clock) as Arc<dyn Clock>,
+        disk: Arc::new(disk.clone()),
         network: Network::Frames,
         workers: Arc::new(InTurn),
-        lanes: None,
+        lanes: Some(Lanes::shared(&(Arc::new(Unreachable) as Arc<dyn Peers>))),
         tiers: None,
         write_ahead_bytes: storage::AREA_BYTES,
         seed: 7,
         left_out: Default::default(),
         release_memory: |_| {},
-    };
-    let mut node = SteppedNode::start(configuration(), &environment).expect("the node starts");
+    }
+}
+
+/// Waits for the response to a request; `None` if there is none.
+pub(crate) async fn response(mut reply: Reply) -> Option<net::Outgoing> {
+    loop {
+        reply = match reply {
+            Reply::Undecided(undecided) => undecided.await,
+            Reply::Later(pending) => return pending.await,
+            Reply::Now(outgoing) | Reply::Last(outgoing, _) => return Some(outgoing),
+            Reply::Nothing | Reply::Close(_) => return None,
+        };
+    }
+}
+
+fn run(mut take: Take<'_>) {
+    let (disk, clock) = (FaultyMemDisk::new(1), Arc::default());
+    format(&disk, &quorum::first_levels(metadata::MetadataVersion::LATEST));
+    let mut node = SteppedNode::start(configuration(), &environment(&disk, &clock)).expect("the node starts");
     let address = "127.0.0.1:4242".parse().expect("an address");
     let mut connection = node.connect(address);
     let mut waiting: Vec<Pin<Box<dyn Future<Output = Option<net::Outgoing>>>>> = Vec::new();
@@ -77,17 +114,9 @@ fn run(mut take: Take<'_>) {
         if take.is_empty() {
             break;
         }
-        clock.0.fetch_add(u64::from(take.byte()) * 128, Relaxed);
-        match call(&mut connection, take.sized()) {
-            Reply::Later(pending) => waiting.push(pending),
-            // The next frames of a real connection wait for it.
-            Reply::Undecided(undecided) => waiting.push(Box::pin(async move {
-                match undecided.await {
-                    Reply::Later(pending) => pending.await,
-                    Reply::Now(outgoing) | Reply::Last(outgoing, _) => Some(outgoing),
-                    Reply::Nothing | Reply::Close(_) | Reply::Undecided(_) => None,
-                }
-            })),
+        clock.advance(u64::from(take.byte()) * 128);
+        match connection.call(take.sized()) {
+            reply @ (Reply::Later(_) | Reply::Undecided(_)) => waiting.push(Box::pin(response(reply))),
             Reply::Last(_, reason) | Reply::Close(reason) => {
                 assert!(!reason.is_empty(), "a reason to close");
                 connection = node.connect(address);
@@ -104,12 +133,8 @@ fn run(mut take: Take<'_>) {
     }
 }
 
-fn call(connection: &mut SteppedConnection, frame: &[u8]) -> Reply {
-    connection.call(frame)
-}
-
 /// Does the work that a node's threads would do meanwhile.
-fn turn(node: &mut SteppedNode) {
+pub(crate) fn turn(node: &mut SteppedNode) {
     for dir in 0..node.log_dirs() {
         if node.begin_commit(dir) {
             node.sync_commit(dir);
@@ -142,16 +167,14 @@ fn configuration() -> NodeConfig {
 }
 
 /// Writes the files that `storage format` writes.
-fn format(disk: &FaultyMemDisk) {
-    let directory_id = Uuid(5);
+pub(crate) fn format(disk: &FaultyMemDisk, levels: &[(MetadataRecord<'static>, i16)]) {
+    let directory_id = Uuid(DIRECTORY_ID);
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port: 9093 };
     let voter =
         Voter { node: NodeId(1), directory_id, endpoints: vec![endpoint], kraft_version_min: 0, kraft_version_max: 1 };
     let now = Timestamp(START_MS as i64);
-    let levels = quorum::first_levels(metadata::MetadataVersion::LATEST);
     let voters = Voters { voters: vec![voter] };
-    quorum::write_bootstrap(disk, Path::new(DIR), now, &levels, Some(&voters)).expect("this disk does not fail");
-    let meta =
-        MetaProperties { cluster_id: "4L6g3nShT-eMCtK--X86sw".into(), node_id: 1, directory_id: Some(directory_id) };
+    quorum::write_bootstrap(disk, Path::new(DIR), now, levels, Some(&voters)).expect("this disk does not fail");
+    let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id) };
     meta.store(disk, Path::new(DIR)).expect("this disk does not fail");
 }

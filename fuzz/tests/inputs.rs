@@ -13,8 +13,20 @@ use std::sync::atomic::{AtomicUsize, Ordering::Relaxed};
 /// Inputs of each target beside its seeds.
 const MADE: usize = 300_000;
 /// Targets that recover logs, start a node or parse schemas for each input. They have fewer inputs, and begin first.
-const SLOW: [&str; 6] = ["write_ahead", "node", "recovery", "registry", "schema", "schema_data"];
-const MADE_OF_SLOW: usize = 60_000;
+const SLOW: [(&str, usize); 10] = [
+    ("requests", 2_000),
+    ("write_ahead", 60_000),
+    ("node", 60_000),
+    ("recovery", 60_000),
+    ("registry", 60_000),
+    ("schema", 60_000),
+    ("schema_data", 60_000),
+    ("sql", 30_000),
+    ("postgres_sql", 30_000),
+    ("jwt", 30_000),
+];
+/// Overrides the number of inputs for each target, for a longer run.
+const INPUTS: &str = "THALWEG_FUZZ_INPUTS";
 /// Makes this program run one target: its name and the file that tells how far it is come next.
 const RUN: &str = "--run";
 /// KiB of stack: a tenth of what a thread of the node has, so that recursion as deep as the input says ends in a
@@ -36,8 +48,9 @@ fn main() -> ExitCode {
     }
     let words: Vec<&String> = args.iter().filter(|arg| !arg.starts_with('-')).collect();
     let is_chosen = |name: &&str| words.is_empty() || words.iter().any(|word| name.contains(word.as_str()));
-    let others = TARGETS.iter().map(|(name, _)| *name).filter(|name| !SLOW.contains(name));
-    let chosen: Vec<&str> = SLOW.into_iter().chain(others).filter(is_chosen).collect();
+    let slow = SLOW.map(|(name, _)| name);
+    let others = TARGETS.iter().map(|(name, _)| *name).filter(|name| !slow.contains(name));
+    let chosen: Vec<&str> = slow.into_iter().chain(others).filter(is_chosen).collect();
     let failed = in_parallel(&chosen);
     let word = if failed == 0 { "ok" } else { "FAILED" };
     println!("test result: {word}. {} passed; {failed} failed; 0 ignored", chosen.len() - failed);
@@ -92,7 +105,14 @@ fn run(name: &str, progress: &Path) {
     let target = target(name).expect("a known target");
     let seeds = seeds(name);
     let progress = std::fs::File::create(progress).expect("a file of its own");
-    let made = if SLOW.contains(&name) { MADE_OF_SLOW } else { MADE };
+    let default = SLOW.iter().find(|(slow, _)| *slow == name).map_or(MADE, |(_, made)| *made);
+    let made = std::env::var(INPUTS).map_or(default, |count| count.parse().expect("a number of inputs"));
+    // Tokio catches the panic of a task.
+    let report = std::panic::take_hook();
+    std::panic::set_hook(Box::new(move |panic| {
+        report(panic);
+        std::process::abort();
+    }));
     for number in 0..seeds.len() + made {
         progress.write_all_at(&number.to_le_bytes(), 0).expect("room for eight bytes");
         target(&mutate::input(&seeds, number));

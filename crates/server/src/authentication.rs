@@ -145,7 +145,11 @@ impl Authentication {
     /// # Errors
     /// The config that is wrong, and why.
     pub(crate) fn check(&self, changed: &BTreeMap<String, String>) -> Result<(), String> {
-        Papers::read_with(&self.config, changed).map(drop)
+        let listeners = Papers::read_with(&self.config, changed)?.listeners;
+        let is_locked = |name: &&String| listeners[*name].mechanisms.is_empty() && !self.mechanisms(name).is_empty();
+        listeners.keys().find(is_locked).map_or(Ok(()), |name| {
+            Err(format!("sasl.enabled.mechanisms would leave listener {name} without a supported mechanism"))
+        })
     }
 
     /// Others hold on to the listeners' TLS and to the node's own papers, so those are filled anew.

@@ -178,6 +178,7 @@ impl ShareStates {
     /// Through the reply: INVALID_REQUEST, FENCED_STATE_EPOCH, UNKNOWN_TOPIC_OR_PARTITION.
     pub fn initialize(&mut self, now: Now, ticket: Ticket, key: &Key, initial: Initial, effects: &mut Effects<Self>) {
         let checked = check(key, None, Some(initial.state_epoch)).and_then(|()| {
+            check_offsets([initial.start])?;
             let known = self.states.get(key);
             check_state_epoch(known, initial.state_epoch)?;
             self.check_exists(key)?;
@@ -218,6 +219,7 @@ impl ShareStates {
     /// Through the reply: INVALID_REQUEST, FENCED_LEADER_EPOCH, FENCED_STATE_EPOCH, UNKNOWN_TOPIC_OR_PARTITION.
     pub fn write(&mut self, now: Now, ticket: Ticket, key: &Key, written: &Written, effects: &mut Effects<Self>) {
         let checked = check(key, Some(written.leader_epoch), Some(written.state_epoch)).and_then(|()| {
+            check_offsets(written.batches.iter().flat_map(|batch| [batch.first, batch.last]).chain([written.start]))?;
             let unknown = "Write operation on uninitialized share partition not allowed.";
             let state = self.led(key, written.leader_epoch, unknown)?;
             check_state_epoch(Some(state), written.state_epoch)?;
@@ -297,6 +299,17 @@ impl ShareStates {
 
 /// A log with fewer records than this is not worth a rewrite.
 const RECORDS_BEFORE_REWRITE: u64 = 1_000;
+
+/// Rejects offsets that no log can reach. Sums and differences of the remaining ones cannot overflow.
+///
+/// # Errors
+/// Returns INVALID_REQUEST for an offset beyond ±2^61.
+pub fn check_offsets(offsets: impl IntoIterator<Item = i64>) -> Result<(), Refusal> {
+    match offsets.into_iter().find(|offset| offset.unsigned_abs() > 1 << 61) {
+        Some(offset) => Err(Refusal::new(ErrorCode::InvalidRequest, format!("offset {offset} is out of range"))),
+        None => Ok(()),
+    }
+}
 
 /// The rules that a request keeps, whatever is known.
 fn check(key: &Key, leader_epoch: Option<i32>, state_epoch: Option<i32>) -> Result<(), Refusal> {

@@ -16,7 +16,7 @@ pub mod coordinator;
 pub mod partition;
 pub mod sessions;
 
-pub use coordinator::{Initial, Record, ShareStates, Summary, Written};
+pub use coordinator::{Initial, Record, ShareStates, Summary, Written, check_offsets};
 pub use partition::{
     Acknowledgement, AcquireMode, Acquired, DeadLetters, Limits, LogBatch, SharePartition, Wish, Write,
 };

@@ -152,6 +152,8 @@ impl SharePartition {
     /// # Errors
     /// When the batches contradict each other or the start.
     pub fn new(start: i64, batches: &[StateBatch]) -> Result<Self, String> {
+        let offsets = batches.iter().map(|batch| batch.last).chain([start]);
+        crate::check_offsets(offsets).map_err(|refusal| refusal.message.into_owned())?;
         let mut partition = Self { start, next: start, runs: BTreeMap::new(), writes: 0, locked_until: None };
         for batch in batches {
             let StateBatch { first, last, state, count } = *batch;

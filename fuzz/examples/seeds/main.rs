@@ -4,6 +4,7 @@
 
 mod node;
 mod schemas;
+mod services;
 
 use base::{LeaderEpoch, Offset, Timestamp};
 use codecs::CODECS;
@@ -45,6 +46,7 @@ fn main() {
     text(&mut seeds);
     write_ahead(&mut seeds);
     schemas::add(&mut seeds);
+    services::add(&mut seeds);
     for (target, mut inputs) in seeds {
         inputs.retain(|input| input.len() <= SEED_BYTES_MAX);
         inputs.sort();

@@ -354,8 +354,10 @@ fn assign_directories(
     partitions: &Partitions,
     controller: &ControllerLink,
 ) -> Result<(), StartError> {
-    // Of the last start; one that was never registered has no partitions.
-    let known = quorum.image().broker(NodeId(config.node_id)).map_or(-1, |broker| broker.epoch().0);
+    // A broker that was unregistered reports its partitions after it has registered again.
+    let Some(known) = quorum.image().broker(NodeId(config.node_id)).map(|broker| broker.epoch().0) else {
+        return Ok(());
+    };
     for request in partitions.assignments.requests(NodeId(config.node_id), known) {
         controller.ask_and_sync(0, &request)?;
         partitions.assignments.settle(&request);

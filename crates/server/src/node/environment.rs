@@ -84,6 +84,26 @@ pub struct Lanes {
     pub observation: Arc<dyn Peers>,
 }
 
+impl Lanes {
+    /// Sends every kind of request through the same `peers`.
+    pub fn shared(peers: &Arc<dyn Peers>) -> Lanes {
+        let lane = || Arc::clone(peers);
+        Lanes {
+            quorum: lane(),
+            controller: lane(),
+            heartbeats: lane(),
+            forwarded: lane(),
+            replicas: lane(),
+            transactions: lane(),
+            markers: lane(),
+            shares: lane(),
+            observation: lane(),
+            signs: lane(),
+            epochs: lane(),
+        }
+    }
+}
+
 /// Does work of a few pieces that the node waits for.
 pub trait Workers: Debug + Send + Sync {
     /// Calls `work` once with each number below `count`, at the same time or one after another, and returns when all

@@ -288,6 +288,20 @@ impl SteppedNode {
         coordinators::drive(&self.broker)
     }
 
+    /// Renders the `/metrics` page.
+    pub fn scrape(&self) -> impl Future<Output = String> + use<> {
+        let broker = Arc::clone(&self.broker);
+        async move { super::scrape::text(&broker).await }
+    }
+
+    /// Starts the task that samples consumer lag. It stops when the returned sender is dropped.
+    #[must_use]
+    pub fn sample_lag(&self) -> tokio::sync::oneshot::Sender<()> {
+        let (stop, stopped) = tokio::sync::oneshot::channel();
+        self.tasks.set.borrow().spawn_local(crate::lag::run(Arc::clone(&self.broker), stopped));
+        stop
+    }
+
     /// Reads one range that a connection waits for; false when none does.
     pub fn read_cold(&mut self) -> bool {
         self.broker.cold_reads.read_one()

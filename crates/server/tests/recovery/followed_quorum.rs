@@ -142,20 +142,7 @@ fn start(disk: &FaultyMemDisk, leader: &Arc<Leader>, clock: &Arc<ManualClock>) -
     ] {
         properties.set(name, value);
     }
-    let lane = || Arc::clone(leader) as Arc<dyn Peers>;
-    let lanes = Lanes {
-        quorum: lane(),
-        controller: lane(),
-        heartbeats: lane(),
-        forwarded: lane(),
-        replicas: lane(),
-        transactions: lane(),
-        markers: lane(),
-        shares: lane(),
-        observation: lane(),
-        signs: lane(),
-        epochs: lane(),
-    };
+    let lanes = Lanes::shared(&(Arc::clone(leader) as Arc<dyn Peers>));
     let environment = Environment { lanes: Some(lanes), ..environment(Arc::new(disk.clone()), clock) };
     let config = NodeConfig::from_properties(&properties).expect("a sound configuration").config;
     SteppedNode::start(config, &environment).expect("the node starts")

@@ -103,6 +103,7 @@ impl Speaker<'_> {
 
     fn check(&self, batches: &[Acknowledgement]) -> Result<(), Refusal> {
         let highest = if self.caller.version() >= RENEW_SINCE { RENEW } else { REJECT };
+        share::check_offsets(batches.iter().flat_map(|batch| [batch.first, batch.last]))?;
         let mut before = -1;
         let is_valid = batches.iter().all(|batch| {
             let count = i64::try_from(batch.said.len()).unwrap_or(i64::MAX);

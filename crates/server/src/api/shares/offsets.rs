@@ -151,7 +151,9 @@ fn described(index: i32, summary: Option<&Summary>, latest: Option<&Result<i64, 
     let found = Partition { start_offset: summary.start, leader_epoch: summary.leader_epoch, ..nowhere };
     match latest.filter(|_| is_counted(summary)) {
         None => found,
-        Some(Ok(end)) => Partition { lag: end - summary.start - i64::from(summary.complete_count), ..found },
+        Some(Ok(end)) => {
+            Partition { lag: (end - summary.start).saturating_sub(i64::from(summary.complete_count)), ..found }
+        }
         Some(Err(code)) => {
             let (error_code, error_message) = (code.code(), Some(Cow::Borrowed(code.name())));
             Partition { partition_index: index, error_code, error_message, ..Partition::default() }
@@ -197,6 +199,7 @@ async fn alter_checked(
         let unknown =
             || Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("topic {} does not exist", topic.topic_name));
         let checked = caller.check(Operation::Read, Resource::topic(&topic.topic_name));
+        let checked = checked.and_then(|()| share::check_offsets(topic.partitions.iter().map(|one| one.start_offset)));
         match checked.and_then(|()| found.map(drop).ok_or_else(unknown)) {
             Ok(()) => topics.push(topic),
             Err(refusal) => {

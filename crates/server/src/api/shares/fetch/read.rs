@@ -223,7 +223,8 @@ impl<'a> Taker<'a> {
     /// Records were deleted below a log's new start. Whether that changes anything.
     fn follow_log_start(&self, held: &Held, from: i64) -> Result<bool, Refusal> {
         let start = held.partition.earliest(held.epoch)?.offset;
-        held.with(self.broker, |share| (share.begin_at(start), true))?;
+        // `from` can also be past the log's end. Waking the waiters then would make this request spin.
+        held.with(self.broker, |share| (share.begin_at(start), start > from))?;
         Ok(start > from)
     }
 

@@ -1,0 +1,141 @@
+//! Everything that a client can send before it has authenticated. No input may authenticate without the credentials.
+
+use crate::heap::bounded;
+use crate::take::Take;
+use base64::Engine;
+use base64::prelude::BASE64_URL_SAFE_NO_PAD;
+use http_server::{Request, Response};
+use postgres::{Handshake, Progress};
+use ring::rand::SystemRandom;
+use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
+use schemas::registry::State;
+use schemas::rest::Needed;
+use security::{
+    Accounts, BearerRules, BearerToken, KeySet, Mechanism, ScramCredential, ScramHash, Secret, ServerLogin, Step,
+};
+use std::io::Cursor;
+use std::sync::LazyLock;
+
+/// The time at which tokens are checked.
+const NOW_MS: i64 = 1_750_000_000_000;
+/// The memory that parsed text may take for each of its bytes.
+const PER_BYTE: usize = 256;
+
+/// An identity provider whose key is new in each process, so that no input can contain a valid signature.
+struct Provider {
+    key: EcdsaKeyPair,
+    keys: KeySet,
+    rules: BearerRules,
+}
+
+static PROVIDER: LazyLock<Provider> = LazyLock::new(|| {
+    let (algorithm, random) = (&ECDSA_P256_SHA256_FIXED_SIGNING, SystemRandom::new());
+    let document = EcdsaKeyPair::generate_pkcs8(algorithm, &random).expect("a new key");
+    let key = EcdsaKeyPair::from_pkcs8(algorithm, document.as_ref(), &random).expect("a valid key");
+    let point = key.public_key().as_ref();
+    let [x, y] = [&point[1..33], &point[33..]].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part));
+    let set = format!(r#"{{"keys":[{{"kty":"EC","crv":"P-256","kid":"one","x":"{x}","y":"{y}"}}]}}"#);
+    let rules = BearerRules {
+        audiences: vec!["kafka".into()],
+        issuer: None,
+        clock_skew_seconds: 30,
+        subject_claim: "sub".into(),
+    };
+    Provider { key, keys: KeySet::parse(set.as_bytes()).expect("a valid key set"), rules }
+});
+
+/// Every user exists, and has a password that no input contains.
+struct Everyone;
+
+impl Accounts for Everyone {
+    fn is_password(&self, _: &str, _: &Secret) -> bool {
+        false
+    }
+    fn scram(&self, hash: ScramHash, _: &str) -> Option<ScramCredential> {
+        Some(ScramCredential::of_salted_password(hash, b"unknown", b"salt".to_vec(), 4096))
+    }
+    fn delegation_token(&self, hash: ScramHash, id: &str) -> Option<(String, ScramCredential, i64)> {
+        Some(("owner".to_owned(), self.scram(hash, id)?, i64::MAX))
+    }
+    fn bearer(&self, token: &str) -> Result<BearerToken, String> {
+        PROVIDER.rules.check(token, &PROVIDER.keys, NOW_MS)
+    }
+    fn nonce(&self) -> String {
+        "server".to_owned()
+    }
+    fn secret(&self) -> &[u8] {
+        b"node"
+    }
+}
+
+/// A byte that selects the SASL mechanism, then the client's messages, each after its length.
+pub fn sasl(data: &[u8]) {
+    let mechanisms = [
+        Mechanism::Plain,
+        Mechanism::Scram(ScramHash::Sha256),
+        Mechanism::Scram(ScramHash::Sha512),
+        Mechanism::OauthBearer,
+    ];
+    let mut take = Take(data);
+    let mut login = ServerLogin::new(mechanisms[usize::from(take.byte()) % mechanisms.len()]);
+    bounded(data.len(), PER_BYTE * data.len(), || {
+        while !take.is_empty() {
+            match login.step(take.sized(), &Everyone) {
+                Ok(Step::Continue(_)) => {}
+                Ok(Step::Done(_, authenticated)) => panic!("authenticated without credentials: {authenticated:?}"),
+                Err(_) => break,
+            }
+        }
+    });
+}
+
+/// A JSON web token's header and claims, each after its length, then a key set. The token is checked with a valid
+/// signature, to reach its claims, and with a forged one.
+pub fn jwt(data: &[u8]) {
+    let Provider { key, keys, rules } = &*PROVIDER;
+    let mut take = Take(data);
+    let signed = [take.sized(), take.sized()].map(|part| BASE64_URL_SAFE_NO_PAD.encode(part)).join(".");
+    let signature = key.sign(&SystemRandom::new(), signed.as_bytes()).expect("a signature");
+    let token = |signature: &[u8]| format!("{signed}.{}", BASE64_URL_SAFE_NO_PAD.encode(signature));
+    bounded(data.len(), PER_BYTE * data.len(), || {
+        if let Ok(checked) = rules.check(&token(signature.as_ref()), keys, NOW_MS) {
+            assert!(!checked.principal.is_empty() && checked.ends_ms > NOW_MS - 30_000, "{checked:?}");
+        }
+        let forged = token(&take.0[..take.0.len().min(64)]);
+        assert!(rules.check(&forged, keys, NOW_MS).is_err(), "a forged token is accepted");
+        drop(security::claimed_user(&forged, "sub"));
+        drop(KeySet::parse(take.0).map(|other| rules.check(&forged, &other, NOW_MS)));
+    });
+}
+
+/// The bytes of a Postgres client, in pieces that each follow their length.
+pub fn postgres_startup(data: &[u8]) {
+    let (mut take, mut handshake) = (Take(data), Handshake::new((1, 2), Some(&Everyone), true));
+    bounded(data.len(), PER_BYTE * data.len(), || {
+        while !take.is_empty() {
+            handshake = match handshake.receive(take.sized(), &mut Vec::new()) {
+                Ok(Progress::Pending(next) | Progress::Encrypt(next)) => next,
+                Ok(Progress::Ready(_)) => panic!("authenticated without credentials"),
+                Ok(Progress::Cancel(_) | Progress::Rejected) | Err(_) => break,
+            };
+        }
+    });
+}
+
+/// The bytes of an HTTP client, through everything that a service reads before it knows the user.
+pub fn http(data: &[u8]) {
+    let answer = async |mut request: Request| {
+        let (path, query, accept) = (&request.path, &request.query, request.accept());
+        let head = schemas::rest::Request { method: &request.method, path, query, accept, ..Default::default() };
+        drop((request.cookie("session"), request.base("localhost"), Needed::for_path(&State::default(), &head)));
+        match (request.credentials(), request.body().await) {
+            (Err(response), _) | (_, Err(response)) => response,
+            (Ok(_), Ok(_)) => Response::text(401, "unknown user"),
+        }
+    };
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().build().expect("a runtime");
+    // The client stays connected until it has read the responses; an early end of input would cancel its requests.
+    let input = tokio::io::AsyncReadExt::chain(Cursor::new(data.to_vec()), Cursor::new(b"\0\r\n\r\n"));
+    let served = http_server::serve_connection(tokio::io::join(input, tokio::io::sink()), answer);
+    bounded(data.len(), PER_BYTE * data.len(), || drop(runtime.block_on(served)));
+}

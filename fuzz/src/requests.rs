@@ -1,0 +1,254 @@
+//! Structure-aware fuzzing of a node: well-formed requests of every API, with extreme field values.
+//!
+//! A node is formatted at random feature levels, receives [`REQUESTS`] requests on its broker and controller listeners,
+//! and restarts in between and at the end. No request may stop it, keep it from starting, or break its metrics page.
+//! Requests are generated from `schemas/rpc.txt`, so a new API or field is covered without a change here.
+
+mod schema;
+mod values;
+mod wire;
+
+use crate::heap::bounded;
+use crate::node::{CLUSTER_ID, DIR, DIRECTORY_ID, InputClock, environment, format};
+use crate::take::Take;
+use base::{Clock, SeededRng, Uuid};
+use config::{NodeConfig, Properties};
+use metadata::MetadataVersion;
+use net::{Outgoing, Reply};
+use protocol::ApiKey;
+use schema::MESSAGES;
+use server::{SteppedConnection, SteppedNode};
+use std::path::Path;
+use std::pin::Pin;
+use std::sync::Arc;
+use std::task::{Context, Poll, Waker};
+use std::time::Duration;
+use storage::{FaultyMemDisk, MetaProperties};
+use tokio::runtime::Runtime;
+use values::{Known, Values};
+use wire::Format;
+
+/// The number of random requests for each input.
+pub const REQUESTS: usize = 100;
+/// The memory that the requests of one input may make the node use.
+const NODE_BYTES: usize = 512 << 20;
+const SECOND_DIR: &str = "/e";
+const BROKER_PORT: u16 = 9092;
+const CONTROLLER_PORT: u16 = 9093;
+
+/// Requests without extreme values that create topics, coordinators and a producer.
+const SETUP: &str =
+    "CreateTopics CreateTopics FindCoordinator FindCoordinator FindCoordinator InitProducerId Produce Produce";
+
+/// Sequences of APIs, or of parts of their names, in the order in which a client sends them. An input mostly follows
+/// one of them, which reaches deeper states than a uniform mix.
+const THEMES: [&str; 9] = [
+    "",
+    "JoinGroup JoinGroup SyncGroup Heartbeat OffsetCommit OffsetFetch Groups OffsetDelete LeaveGroup",
+    "ConsumerGroupHeartbeat ConsumerGroupHeartbeat OffsetCommit Produce OffsetFetch ConsumerGroup JoinGroup",
+    "StreamsGroupHeartbeat StreamsGroupHeartbeat Streams OffsetCommit",
+    "ShareGroupHeartbeat ShareGroupHeartbeat ShareFetch Produce ShareFetch ShareAcknowledge Share IncrementalAlterConfigs",
+    "InitProducerId AddPartitionsToTxn Produce AddOffsetsToTxn TxnOffsetCommit Transactions Txn EndTxn Features",
+    "IncrementalAlterConfigs Produce Fetch AlterConfigs DeleteRecords ListOffsets LogDirs Topics",
+    "BrokerRegistration BrokerHeartbeat CreateTopics Partition Broker Quorum Vote Controller ElectLeaders Dirs",
+    "CreateDelegationToken Token Acls Quotas Scram IncrementalAlterConfigs GetTelemetry PushTelemetry UpdateFeatures",
+];
+
+/// Four bytes that seed the node, then four for each request. If the first byte is even, the seeds of the requests
+/// depend on the whole input, so that every mutation gives new requests.
+pub fn requests(data: &[u8]) {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_time().start_paused(true).build();
+    let runtime = runtime.expect("a runtime without threads");
+    let _inside = runtime.enter();
+    let hash = |start: u64, bytes: &[u8]| {
+        bytes.iter().fold(start, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3))
+    };
+    let salt = if data.first().is_none_or(|byte| byte % 2 == 0) { hash(1, data) } else { 0 };
+    let mut take = Take(data);
+    let mut seed = |number: usize| SeededRng::new(hash(salt ^ number as u64, take.bytes(4)));
+    std::sync::LazyLock::force(&MESSAGES);
+    bounded(data.len(), NODE_BYTES, || {
+        let mut rng = seed(REQUESTS);
+        let mut run = Run::format(&runtime, &mut rng);
+        let mut theme = THEMES[rng.below(THEMES.len() as u64) as usize].split(' ').cycle();
+        let mut node = run.start();
+        for name in SETUP.split(' ') {
+            run.send(&mut node, choose_api(name, &mut rng), None, SeededRng::new(rng.next_u64()));
+        }
+        for number in 0..REQUESTS {
+            let mut rng = seed(number);
+            let part = if rng.below(6) == 0 { None } else { theme.nth(usize::from(rng.below(6) == 0)) };
+            let api = choose_api(part.unwrap_or_default(), &mut rng);
+            let rarity = [u64::MAX, 30, 20, 6][rng.below(4) as usize];
+            let pause_ms =
+                if rng.below(25) == 0 { [1000, 11_000, 70_000, 700_000_000][rng.below(4) as usize] } else { 1 };
+            let restart = rng.below(100);
+            run.send(&mut node, api, Some(rarity), rng);
+            run.pass(&mut node, pause_ms);
+            if restart < 2 || number == REQUESTS - 1 {
+                node = run.restart(node, restart % 2 == 0);
+            }
+        }
+    });
+}
+
+/// Returns the API named `part`, or a random one whose name contains it.
+fn choose_api(part: &str, rng: &mut SeededRng) -> ApiKey {
+    if let Some(api) = ApiKey::ALL.iter().find(|api| api.name() == part) {
+        return *api;
+    }
+    let is_candidate = |api: &&ApiKey| api.stable_versions().is_some() && api.name().contains(part);
+    let candidates: Vec<&ApiKey> = ApiKey::ALL.iter().filter(is_candidate).collect();
+    *candidates[rng.below(candidates.len() as u64) as usize]
+}
+
+/// The state that outlasts a restart.
+struct Run<'a> {
+    runtime: &'a Runtime,
+    disk: FaultyMemDisk,
+    clock: Arc<InputClock>,
+    known: Known,
+    has_authorizer: bool,
+    has_second_dir: bool,
+    starts: u64,
+}
+
+type Pending = Pin<Box<dyn Future<Output = Option<Outgoing>>>>;
+
+/// A started node. Fields drop in order, so the node goes last.
+struct Node {
+    waiting: Vec<(ApiKey, i16, Pending)>,
+    /// To the broker listener and to the controller listener.
+    connections: [SteppedConnection; 2],
+    _lag_sampler: tokio::sync::oneshot::Sender<()>,
+    stepped: SteppedNode,
+}
+
+impl<'a> Run<'a> {
+    fn format(runtime: &'a Runtime, rng: &mut SeededRng) -> Run<'a> {
+        let (oldest, latest) = (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST.level());
+        let level = if rng.below(4) == 0 { oldest + rng.below((latest - oldest + 1) as u64) as i16 } else { latest };
+        let version = MetadataVersion::from_level(level).expect("a supported level");
+        let mut levels = vec![quorum::feature_level(metadata::METADATA_VERSION, level)];
+        for (name, default) in version.first_features() {
+            let level = if rng.below(6) == 0 { rng.below(default as u64 + 1) as i16 } else { default };
+            levels.extend((level > 0).then(|| quorum::feature_level(name, level)));
+        }
+        let disk = FaultyMemDisk::new(rng.next_u64());
+        format(&disk, &levels);
+        if version.has_directories() {
+            let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(Uuid(666)) };
+            storage::Disk::create_dir(&disk, Path::new(SECOND_DIR)).expect("this disk does not fail");
+            meta.store(&disk, Path::new(SECOND_DIR)).expect("this disk does not fail");
+        }
+        let has_authorizer = rng.below(2) == 0;
+        let has_second_dir = version.has_directories();
+        Run { runtime, disk, clock: Arc::default(), known: Known::default(), has_authorizer, has_second_dir, starts: 0 }
+    }
+
+    fn config(&self) -> NodeConfig {
+        let mut properties = Properties::parse(include_str!("requests/node.properties"));
+        properties.set("log.dirs", if self.has_second_dir { format!("{DIR},{SECOND_DIR}") } else { DIR.to_owned() });
+        if self.has_authorizer {
+            properties.set("authorizer.class.name", "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+        }
+        NodeConfig::from_properties(&properties).expect("a valid configuration").config
+    }
+
+    fn start(&mut self) -> Node {
+        self.starts += 1;
+        let environment = server::Environment { seed: self.starts, ..environment(&self.disk, &self.clock) };
+        let mut stepped = SteppedNode::start(self.config(), &environment).expect("the node starts");
+        let connections = [BROKER_PORT, CONTROLLER_PORT].map(|port| connect(&mut stepped, port));
+        let mut node = Node { waiting: Vec::new(), connections, _lag_sampler: stepped.sample_lag(), stepped };
+        self.pass(&mut node, 1);
+        assert!(node.stepped.is_ready(), "the node is ready after a start");
+        node
+    }
+
+    /// Scrapes the metrics, then kills the node or cuts its power, and starts it again.
+    fn restart(&mut self, mut node: Node, loses_power: bool) -> Node {
+        let mut scrape = Box::pin(node.stepped.scrape());
+        let is_scraped = (0..100).any(|_| {
+            let is_ready =
+                node.connections[0].poll(scrape.as_mut(), &mut Context::from_waker(Waker::noop())).is_ready();
+            self.pass(&mut node, 200);
+            is_ready
+        });
+        assert!(is_scraped, "the metrics page is rendered");
+        drop((scrape, node));
+        if loses_power {
+            self.disk = self.disk.crash();
+        }
+        self.start()
+    }
+
+    /// Sends a request in which one value in `rarity` is extreme, or a request of the setup.
+    fn send(&mut self, node: &mut Node, api: ApiKey, rarity: Option<u64>, mut rng: SeededRng) {
+        let versions = api.stable_versions().expect("a served API");
+        let older = rng.below(versions.len() as u64) as i16 * i16::from(rarity.is_some() && rng.below(2) == 0);
+        let version = versions.end() - older;
+        let listener = usize::from(!api.on_broker() || (api.on_controller() && rarity.is_some() && rng.below(4) == 0));
+        let message = &MESSAGES[&*format!("{}Request", api.name())];
+        let mut frame = [&api.code().to_be_bytes()[..], &version.to_be_bytes(), &[0; 4], b"\0\x01c"].concat();
+        frame.extend(message.flexible.contains(&version).then_some(0));
+        let (image, quorum_epoch) = (node.stepped.metadata(), i64::from(node.stepped.quorum().epoch.0));
+        let (known, now, chosen) = (&mut self.known, self.clock.wall(), Default::default());
+        let mut values = Values { rng, rarity, api: api.name(), known, image: &image, quorum_epoch, now, chosen };
+        Format::of(message, version).write(&mut frame, &message.fields, "", &mut values);
+        match node.connections[listener].call(&frame) {
+            Reply::Close(why) | Reply::Last(_, why) => {
+                assert!(!why.contains("cannot be decoded"), "the generated request is well-formed: {why}");
+                node.connections[listener] = connect(&mut node.stepped, [BROKER_PORT, CONTROLLER_PORT][listener]);
+            }
+            reply => node.waiting.push((api, version, Box::pin(crate::node::response(reply)))),
+        }
+        self.pass(node, 0);
+    }
+
+    /// Advances the clocks, and does the work of the node's threads.
+    fn pass(&mut self, node: &mut Node, millis: u64) {
+        self.clock.advance(millis);
+        self.runtime.block_on(tokio::time::advance(Duration::from_millis(millis)));
+        for _ in 0..2 {
+            let Node { waiting, connections, stepped, .. } = node;
+            waiting.retain_mut(|(api, version, pending)| {
+                match connections[0].poll(pending.as_mut(), &mut Context::from_waker(Waker::noop())) {
+                    Poll::Ready(response) => {
+                        response.iter().for_each(|one| learn(*api, *version, one, &mut self.known))
+                    }
+                    Poll::Pending => return true,
+                }
+                false
+            });
+            stepped.take_quorum_turn();
+            stepped.run_tasks();
+            crate::node::turn(stepped);
+        }
+        if millis > 1 {
+            (0..node.stepped.log_dirs()).for_each(|dir| _ = node.stepped.clean(dir));
+            node.stepped.move_replicas();
+        }
+        assert_eq!(node.stepped.failed(), None, "no request can stop the node");
+    }
+}
+
+/// Connects to a listener. On the broker listener the client logs in, which delegation tokens require.
+fn connect(node: &mut SteppedNode, port: u16) -> SteppedConnection {
+    let mut connection = node.connect_at(port, ([127, 0, 0, 1], 4242).into()).expect("a listener");
+    if port == BROKER_PORT {
+        connection.call(b"\0\x11\0\0\0\0\0\0\xff\xff\0\x05PLAIN");
+        connection.call(b"\0admin\0secret");
+    }
+    connection
+}
+
+fn learn(api: ApiKey, version: i16, response: &Outgoing, known: &mut Known) {
+    let message = &MESSAGES[&*format!("{}Response", api.name())];
+    let has_tags = message.flexible.contains(&version) && api != ApiKey::ApiVersions;
+    let mut body = Take(&response.bytes[8 + usize::from(has_tags)..]);
+    let mut read = Vec::new();
+    let is_complete = Format::of(message, version).read(&mut body, &message.fields, &mut read);
+    known.learn(api.name(), read);
+    assert!(!is_complete || body.is_empty(), "the {} v{version} response matches its schema", api.name());
+}

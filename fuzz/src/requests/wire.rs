@@ -1,0 +1,162 @@
+//! Writes requests and reads responses by their schema.
+
+use super::schema::{Field, Message};
+use super::values::{Value, Values};
+use crate::take::Take;
+
+/// The format of one message.
+#[derive(Clone, Copy)]
+pub(super) struct Format {
+    version: i16,
+    is_flexible: bool,
+}
+
+fn width(kind: &str) -> Option<usize> {
+    match kind {
+        "bool" | "int8" => Some(1),
+        "int16" | "uint16" => Some(2),
+        "int32" | "uint32" => Some(4),
+        "int64" | "float64" => Some(8),
+        _ => None,
+    }
+}
+
+fn write_varint(out: &mut Vec<u8>, mut number: usize) {
+    while number >= 0x80 {
+        out.push(number as u8 | 0x80);
+        number >>= 7;
+    }
+    out.push(number as u8);
+}
+
+fn read_varint(take: &mut Take<'_>) -> usize {
+    let byte = usize::from(take.byte());
+    if byte < 0x80 { byte } else { (byte & 0x7f) | read_varint(take) << 7 }
+}
+
+fn read_int(take: &mut Take<'_>, width: usize) -> i64 {
+    let first = i64::from(take.byte() as i8);
+    (1..width).fold(first, |number, _| number << 8 | i64::from(take.byte()))
+}
+
+impl Format {
+    pub(super) fn of(message: &Message, version: i16) -> Format {
+        Format { version, is_flexible: message.flexible.contains(&version) }
+    }
+
+    /// Appends a structure whose values come from `values`. `parent` is the name of the field that holds it.
+    pub(super) fn write(self, out: &mut Vec<u8>, fields: &[Field], parent: &str, values: &mut Values<'_>) {
+        let mut tagged = Vec::new();
+        for field in fields.iter().filter(|field| field.versions.contains(&self.version)) {
+            match field.tag_in(self.version) {
+                None => self.write_field(out, field, parent, values),
+                Some(_) if values.one_in(2) => {}
+                Some(tag) => {
+                    let mut bytes = Vec::new();
+                    self.write_field(&mut bytes, field, parent, values);
+                    tagged.push((tag, bytes));
+                }
+            }
+        }
+        if self.is_flexible {
+            tagged.extend(values.extension());
+            tagged.sort();
+            write_varint(out, tagged.len());
+            for (tag, bytes) in tagged {
+                write_varint(out, tag as usize);
+                write_varint(out, bytes.len());
+                out.extend(bytes);
+            }
+        }
+    }
+
+    fn write_field(self, out: &mut Vec<u8>, field: &Field, parent: &str, values: &mut Values<'_>) {
+        let is_nullable = field.nullable.contains(&self.version);
+        let is_null = is_nullable && values.is_null(field);
+        if field.is_array {
+            let count = (!is_null).then(|| values.count(field));
+            self.write_length(out, field, 4, count);
+            (0..count.unwrap_or(0)).for_each(|_| self.write_one(out, field, parent, values));
+        } else if is_nullable && !field.fields.is_empty() {
+            out.push(if is_null { 0xff } else { 1 });
+            if !is_null {
+                self.write_one(out, field, parent, values);
+            }
+        } else if is_null {
+            self.write_length(out, field, if field.kind == "string" { 2 } else { 4 }, None);
+        } else {
+            self.write_one(out, field, parent, values);
+        }
+    }
+
+    fn write_one(self, out: &mut Vec<u8>, field: &Field, parent: &str, values: &mut Values<'_>) {
+        if let Some(width) = width(field.kind) {
+            return out.extend(&values.number(field, parent, width).to_be_bytes()[8 - width..]);
+        }
+        let (width, bytes) = match field.kind {
+            "uuid" => return out.extend(values.uuid(field)),
+            "string" => (2, values.string(field, parent).into_bytes()),
+            "bytes" => (4, values.bytes(field)),
+            "records" => (4, values.records()),
+            _ => return self.write(out, &field.fields, field.name, values),
+        };
+        self.write_length(out, field, width, Some(bytes.len()));
+        out.extend(bytes);
+    }
+
+    fn write_length(self, out: &mut Vec<u8>, field: &Field, width: usize, length: Option<usize>) {
+        if self.is_flexible && !field.is_never_compact {
+            write_varint(out, length.map_or(0, |length| length + 1));
+        } else {
+            out.extend(&length.map_or(-1, |length| length as i64).to_be_bytes()[8 - width..]);
+        }
+    }
+
+    /// Reads a structure, and appends its values to `read`. Stops at record batches, whose bytes are
+    /// in files; returns false then.
+    pub(super) fn read(self, take: &mut Take<'_>, fields: &[Field], read: &mut Vec<(&'static str, Value)>) -> bool {
+        let present = |field: &&Field| field.versions.contains(&self.version) && field.tag_in(self.version).is_none();
+        for field in fields.iter().filter(present) {
+            let is_optional = field.nullable.contains(&self.version) && !field.fields.is_empty();
+            let count = match (field.is_array, is_optional) {
+                (true, _) => self.read_length(take, 4),
+                (false, true) => usize::from(take.byte() == 1),
+                (false, false) => 1,
+            };
+            if !(0..count).all(|_| self.read_one(take, field, read)) {
+                return false;
+            }
+        }
+        for _ in 0..if self.is_flexible { read_varint(take) } else { 0 } {
+            let (_tag, length) = (read_varint(take), read_varint(take));
+            take.bytes(length);
+        }
+        true
+    }
+
+    fn read_one(self, take: &mut Take<'_>, field: &Field, read: &mut Vec<(&'static str, Value)>) -> bool {
+        let value = match (width(field.kind), field.kind) {
+            (Some(width), _) => Value::Number(read_int(take, width)),
+            (_, "uuid") => Value::Bytes(take.bytes(16).to_vec()),
+            (_, "string" | "bytes") => {
+                let length = self.read_length(take, if field.kind == "string" { 2 } else { 4 });
+                Value::Bytes(take.bytes(length).to_vec())
+            }
+            (_, "records") => {
+                // Only a response without batches is complete in memory.
+                return self.read_length(take, 4) == 0;
+            }
+            _ => return self.read(take, &field.fields, read),
+        };
+        read.push((field.name, value));
+        true
+    }
+
+    /// Returns 0 for null.
+    fn read_length(self, take: &mut Take<'_>, width: usize) -> usize {
+        match self.is_flexible {
+            true => read_varint(take).saturating_sub(1),
+            false => usize::try_from(read_int(take, width)).unwrap_or(0),
+        }
+    }
+}

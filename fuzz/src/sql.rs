@@ -1,0 +1,84 @@
+//! Both SQL dialects, and the Postgres protocol after authentication.
+
+use crate::heap::bounded;
+use postgres::{Catalog, Column, Connection, Datum, Demand, Handshake, Kind, Progress, Query, Relation};
+use sql::Outcome;
+use std::sync::LazyLock;
+
+/// The memory that a statement's syntax tree and plan may take for each of its bytes.
+const PER_BYTE: usize = 16 << 10;
+/// The memory that the limits of the Postgres dialect allow one query.
+const POSTGRES_QUERY: usize = 4 << 30;
+/// The stack of a service's thread, which the nesting limits are chosen for.
+const STACK_BYTES: usize = 8 << 20;
+
+/// A script in the streaming dialect. Every declaration that it creates must be readable again, because it is stored.
+pub fn sql(data: &[u8]) {
+    let Ok(script) = std::str::from_utf8(data) else { return };
+    let mut catalog = sql::Catalog::new(|| 0);
+    bounded(data.len(), PER_BYTE * data.len(), || {
+        for (_, statement) in sql::statements(script) {
+            match catalog.execute(statement) {
+                Ok(Outcome::Persistent(query)) => drop(query.layout()),
+                Ok(_) => {}
+                Err(error) => drop(error.in_text(statement).to_string()),
+            }
+        }
+        for declaration in catalog.sources().map(|source| source.declaration()) {
+            let restored = sql::Catalog::new(|| 0).restore(&declaration);
+            assert!(restored.is_ok(), "{declaration}: {:?}", restored.err());
+        }
+    });
+}
+
+static CATALOG: LazyLock<Catalog> = LazyLock::new(|| {
+    let columns = [("id", Kind::INT8), ("city", Kind::TEXT), ("at", Kind::TIMESTAMPTZ)];
+    let columns = columns.map(|(name, kind)| (name.to_owned(), kind)).into();
+    Catalog::new(vec![Relation { name: "rides".to_owned(), columns, keys: 1, view: None }], "thalweg", "15")
+});
+
+fn connection() -> Connection {
+    let progress = Handshake::new((1, 2), None, false).receive(&[0, 0, 0, 8, 0, 3, 0, 0], &mut Vec::new());
+    let Ok(Progress::Ready(connection)) = progress else { panic!("no login is required") };
+    *connection
+}
+
+/// A query in the Postgres dialect. It is compiled and run, and its rows are serialized as text and as binary.
+pub fn postgres_sql(data: &[u8]) {
+    let Ok(text) = std::str::from_utf8(data) else { return };
+    let run = || {
+        drop(Query::parameters(text, &[Kind(0), Kind::INT4], &CATALOG));
+        let Ok(query) = Query::new(text, &CATALOG) else { return };
+        let ride = |id: i64| vec![Datum::Int(id), Datum::text("Ulm"), Datum::Timestamp(id)];
+        let rides = vec![ride(1), ride(i64::MAX), ride(i64::MIN), vec![Datum::Null; 3]];
+        let Ok(rows) = query.run(&CATALOG, vec![rides; query.scans().len()]) else { return };
+        let columns: Vec<Column> = query.columns().into_iter().map(|(name, kind)| Column { name, kind }).collect();
+        for format in [postgres::CopyFormat::Text, postgres::CopyFormat::Binary] {
+            connection().copy(&columns, &rows, format);
+        }
+    };
+    LazyLock::force(&CATALOG);
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
+        thread.spawn_scoped(scope, || bounded(data.len(), POSTGRES_QUERY, run)).expect("a thread");
+    });
+}
+
+/// The messages of an authenticated Postgres client. Every statement returns the same two rows.
+pub fn postgres_session(data: &[u8]) {
+    let (mut connection, columns) = (connection(), [Column { name: "n".to_owned(), kind: Kind::INT4 }]);
+    bounded(data.len(), 64 << 20, || {
+        connection.receive(data);
+        while let Ok(Some(demand)) = connection.next_demand() {
+            match &demand {
+                Demand::Parameters(_, kinds) => drop(connection.parameters(kinds)),
+                Demand::Describe(_) => connection.columns(&columns),
+                Demand::Script(_) | Demand::Run(_) => {
+                    (1..=2).for_each(|number| _ = connection.row(&[Datum::Int(number)], &columns));
+                    connection.complete("SELECT 2");
+                }
+            }
+            connection.output().clear();
+        }
+    });
+}
