@@ -6,12 +6,14 @@
 //! - Records that a consumer saw stay as they were, and no record is read that no producer wrote.
 //! - Ends of logs and committed offsets never go back.
 //! - A topic is there from the confirmation of its creation to that of its deletion.
+//! - A transaction is visible completely or not at all, and never after an abort. A copy has each input record once.
 
 mod commits;
 mod ends;
 mod logs;
 mod placed;
 mod topics;
+pub(crate) mod transactions;
 
 use crate::events::{Acks, Event, Outcome, Span, Tick};
 use std::fmt;
@@ -53,6 +55,10 @@ pub enum Kind {
     TopicForeign,
     /// A client that did nothing wrong was refused.
     Refused,
+    /// A `read_committed` consumer received a record of an aborted transaction.
+    AbortedRead,
+    /// Only some records of a transaction are visible.
+    Torn,
 }
 
 /// One thing that is wrong.

@@ -152,6 +152,8 @@ pub struct Seen {
     pub clocks_apart: u64,
     /// Times that a node was told of the end of another one that was running.
     pub false_alarms: u64,
+    /// Times that a leader's Fetch responses were held back until after it was deposed.
+    pub late_responses: u64,
     /// Elections of a partition's leader.
     pub leaders: u64,
     /// Replicas that were given to other nodes.
@@ -184,7 +186,7 @@ impl Seen {
         self.power_cuts + self.cuts_in_recovery + self.kills + self.clean_stops
     }
 
-    fn fields(&mut self) -> [&mut u64; 36] {
+    fn fields(&mut self) -> [&mut u64; 37] {
         /// Names each field once, and does not compile when one is left out.
         macro_rules! all {
             ($($field:ident)+) => {{
@@ -196,7 +198,7 @@ impl Seen {
             confirmed retried duplicates read commits assignments metadata_changes deletions power_cuts
             cuts_in_recovery kills clean_stops disk_faults offline transactions read_committed shared accepted
             cleanings cuts controllers voters_removed wipes stranded clock_jumps leaders moves dir_moves copies
-            store_faults counted instance_ends judged clocks_apart false_alarms revived
+            store_faults counted instance_ends judged clocks_apart false_alarms revived late_responses
         }
     }
 }

@@ -35,22 +35,7 @@ pub(crate) struct Alone;
 
 impl Alone {
     pub(crate) fn lanes() -> Lanes {
-        let nowhere: Arc<dyn Peers> = Arc::new(Alone);
-        let lane = || Arc::clone(&nowhere);
-        let (quorum, controller, forwarded, replicas) = (lane(), lane(), lane(), lane());
-        Lanes {
-            quorum,
-            controller,
-            forwarded,
-            replicas,
-            transactions: lane(),
-            markers: lane(),
-            shares: lane(),
-            observation: lane(),
-            heartbeats: lane(),
-            signs: lane(),
-            epochs: lane(),
-        }
+        Lanes::shared(&(Arc::new(Alone) as Arc<dyn Peers>))
     }
 }
 
@@ -202,6 +187,15 @@ impl Hop {
     }
 }
 
+/// Fetch responses of one node that do not reach applications for a while. The node loses its leaderships meanwhile.
+#[derive(Clone, Copy)]
+struct HeldFetches {
+    machine: usize,
+    /// When the node is deposed; `None` once it is.
+    deposed_at: Option<Monotonic>,
+    released_at: Monotonic,
+}
+
 /// Everything that is on its way between the nodes.
 #[derive(Default)]
 pub(crate) struct Between {
@@ -210,6 +204,7 @@ pub(crate) struct Between {
     late: Vec<(usize, Link)>,
     /// Directions in which nothing arrives: from a machine to another.
     cuts: BTreeSet<(usize, usize)>,
+    held: Option<HeldFetches>,
     control: Option<Control>,
     /// How often the controller refused another node's change of an ISR.
     pub(crate) isr_refusals: u64,
@@ -260,7 +255,10 @@ impl Between {
             let link = line.link.as_ref();
             let deliver = link.is_some_and(|link| link.has_frame() && arrives(from, to));
             let settle = link.is_some_and(Link::can_settle);
-            let receive = link.is_some_and(|link| (link.has_reply() || link.is_over()) && arrives(to, from));
+            let is_held =
+                way.1 == FOR_PROGRAMS + ApiKey::Fetch as usize && self.held.is_some_and(|of| of.machine == to);
+            let receive =
+                !is_held && link.is_some_and(|link| (link.has_reply() || link.is_over()) && arrives(to, from));
             let hops = [(deliver, Hop::Deliver(way)), (settle, Hop::Settle(way)), (receive, Hop::Receive(way))];
             hops.into_iter().filter_map(|(is_possible, hop)| is_possible.then_some(hop))
         };
@@ -329,6 +327,13 @@ impl Between {
         let over: Vec<Way> = self.lines.iter().filter(|(_, line)| is_over(line)).map(|(way, _)| *way).collect();
         over.into_iter().for_each(|way| self.end(way, &PeerError::Silent));
         self.tell_watchers(now, machines);
+        self.held.take_if(|held| held.released_at <= now);
+        if let Some(held) = &mut self.held
+            && held.deposed_at.take_if(|at| *at <= now).is_some()
+        {
+            let machine = held.machine;
+            self.false_alarm(machine);
+        }
         loop {
             let questions = std::mem::take(&mut open(&self.mailbox).questions);
             if questions.is_empty() {
@@ -393,6 +398,12 @@ impl Between {
         }
         open(&self.mailbox).watched.append(&mut watched);
         told
+    }
+
+    /// Holds back a node's Fetch responses to applications, and moves its leaderships, so that they arrive from a
+    /// former leader.
+    pub(crate) fn hold_fetches(&mut self, machine: usize, deposed_at: Monotonic, released_at: Monotonic) {
+        self.held = Some(HeldFetches { machine, deposed_at: Some(deposed_at), released_at });
     }
 
     /// A machine's node has ended. The others are told, unless the machine has no power.

@@ -196,6 +196,17 @@ fn a_streams_application_counts_each_record_once_whatever_is_killed() {
     assert!(seen.counted > 200 && seen.instance_ends > 50 && seen.power_cuts > 5, "{seen:?}");
 }
 
+/// A consumer that accepts responses from both the old and the new leader counts twice in about one of 75 runs.
+/// `cargo xtask sim --streams --nodes 3 --steps 20000 --seeds 300` looks further.
+#[test]
+fn late_responses_of_a_former_leader_are_not_counted_twice() {
+    for seed in [38, 146] {
+        let outcome = run(&Options::streams(seed, STREAMS_STEPS, 3));
+        assert_eq!(outcome.breach, None, "seed {seed}\n{}", outcome.trace);
+        assert!(outcome.seen.late_responses > 0, "seed {seed}: {:?}", outcome.seen);
+    }
+}
+
 #[test]
 fn the_same_seed_gives_the_same_run_of_a_streams_application() {
     for seed in 0..2 {

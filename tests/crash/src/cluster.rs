@@ -85,11 +85,21 @@ impl<'a> Cluster<'a> {
     /// The same, formatted and started by an `older` version if there is one. Each clean stop of a node then replaces
     /// its program by the other one.
     pub fn start_as(scene: &'a Scene<'a>, own: Own, older: Option<&Path>) -> Result<Cluster<'a>, Fault> {
+        Cluster::start_with(scene, own, older, |plan| plan)
+    }
+
+    /// Starts the nodes after `adjust` has changed the plan of each.
+    pub fn start_with(
+        scene: &'a Scene<'a>,
+        own: Own,
+        older: Option<&Path>,
+        adjust: impl Fn(Plan) -> Plan,
+    ) -> Result<Cluster<'a>, Fault> {
         let network = (own == Own::Machine).then(|| Network::new(3)).transpose()?;
         let plan = |at: usize| {
             let plan = scene.plan_of(Kind::Thalweg)?.with("min.insync.replicas", "2");
             let plan = plan.with("offsets.topic.replication.factor", "3").with("transaction.state.log.min.isr", "2");
-            let plan = plan.with("transaction.state.log.replication.factor", "3");
+            let plan = adjust(plan.with("transaction.state.log.replication.factor", "3"));
             Ok(match &network {
                 Some(network) => plan.on_machine(&network.host(at), &network.through(at)),
                 None => plan,
@@ -273,14 +283,27 @@ pub struct Reader {
     next: i64,
     /// The committed values, in order.
     pub values: Vec<String>,
+    /// The key of each value.
+    pub keys: Vec<String>,
     /// Records of aborted transactions among it.
     pub aborted: usize,
+    /// Returns aborted records too, as a negative control.
+    pub ignores_aborts: bool,
 }
 
 impl Reader {
     /// Begins at the first offset.
     pub fn new(topic: &'static str, partition: i32) -> Reader {
-        Reader { topic, partition, leader: None, next: 0, values: Vec::new(), aborted: 0 }
+        Reader {
+            topic,
+            partition,
+            leader: None,
+            next: 0,
+            values: Vec::new(),
+            keys: Vec::new(),
+            aborted: 0,
+            ignores_aborts: false,
+        }
     }
 
     /// Lets go of a leader that may never answer.
@@ -305,9 +328,10 @@ impl Reader {
             self.leader = None;
             return Ok(false);
         };
-        let seen = committed(&fetched.records, self.next, &fetched.aborted)?;
+        let seen = committed(&fetched.records, self.next, if self.ignores_aborts { &[] } else { &fetched.aborted })?;
         self.next = seen.next;
         self.values.extend(seen.values);
+        self.keys.extend(seen.keys);
         self.aborted += seen.aborted;
         Ok(self.next == fetched.stable)
     }

@@ -13,6 +13,8 @@ const CONTROL: u8 = 32;
 pub struct Seen {
     /// The committed values.
     pub values: Vec<String>,
+    /// The key of each value.
+    pub keys: Vec<String>,
     /// Records of aborted transactions.
     pub aborted: usize,
     /// The offset after the last whole batch.
@@ -37,6 +39,7 @@ pub fn committed(bytes: &[u8], from: i64, aborted: &[(i64, i64)]) -> Result<Seen
         if attributes & TRANSACTIONAL != 0 && begun.is_some() {
             seen.aborted += new.count();
         } else {
+            seen.keys.extend(new.clone().map(|record| String::from_utf8_lossy(record.key).into_owned()));
             seen.values.extend(new.map(|record| String::from_utf8_lossy(record.value).into_owned()));
         }
     }
@@ -86,9 +89,16 @@ mod tests {
         ]
         .concat();
         let seen = committed(&log, 0, &[(7, 0), (7, 11)]).expect("sound");
-        assert_eq!(seen, Seen { values: values(&[2, 3, 4, 5, 7, 8]), aborted: 4, next: 14 });
+        assert_eq!(
+            seen,
+            Seen { values: values(&[2, 3, 4, 5, 7, 8]), keys: vec![String::new(); 6], aborted: 4, next: 14 }
+        );
         let seen = committed(&log, 3, &[(7, 0), (7, 11)]).expect("sound");
-        assert_eq!(seen, Seen { values: values(&[3, 4, 5, 7, 8]), aborted: 2, next: 14 }, "from the middle of a batch");
+        assert_eq!(
+            seen,
+            Seen { values: values(&[3, 4, 5, 7, 8]), keys: vec![String::new(); 5], aborted: 2, next: 14 },
+            "from the middle of a batch"
+        );
         assert_eq!(committed(&log, 0, &[]).expect("sound").aborted, 0);
     }
 }

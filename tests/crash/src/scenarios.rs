@@ -36,6 +36,8 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("what_is_read_is_written_once_whoever_is_cut_off", once::whoever_is_cut_off),
     ("what_is_read_is_written_once_when_the_power_is_cut", once::whoever_loses_power),
     ("queries_in_a_node_that_is_killed_count_once", queries::go_on),
+    ("an_aggregate_stays_exact_through_leader_changes", queries::leader_changes),
+    ("negative_control_aborted_reads_are_noticed", once::aborts_ignored),
     ("negative_control_offsets_committed_apart_are_noticed", once::offsets_apart),
     ("negative_control_tampering_with_a_log_is_noticed", tampering::is_noticed),
 ];

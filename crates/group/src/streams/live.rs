@@ -133,7 +133,8 @@ pub(crate) fn on_timer(groups: &mut Groups, id: &GroupId, now: Now, effects: &mu
     });
     if live.delayed_until.is_some_and(|at| at <= now.mono) {
         live.delayed_until = None;
-        if !group.is_empty() {
+        // After a metadata change the tasks are unknown until the next heartbeat, which then assigns them.
+        if !group.is_empty() && live.configured.is_some() {
             target::update(group, live, &mut step);
         }
     }

@@ -43,6 +43,17 @@ fn kinds(world: &World, mark: usize) -> String {
     world.log[mark..].iter().map(kind).collect::<Vec<_>>().join(" ")
 }
 
+/// Found by the simulator: the timer assigned no tasks, and the group stayed stable without them.
+#[test]
+fn a_leader_change_during_the_initial_delay_leaves_the_tasks_to_the_next_heartbeat() {
+    let source = ready().topics().by_name("text").unwrap().id();
+    let mut world = World::with_image(Settings::default(), ready());
+    world.streams(&first_beat("a", "p")).unwrap();
+    world.publish(|_| {}, &[source]);
+    world.pass(3_000);
+    assert_eq!(world.told(&beats("a", 1)), "2 [0:0,1;1:0,1] ");
+}
+
 /// Seen: the first epoch is 2, a member that waits has 1, internal topics are made by the coordinator, and a delay of
 /// 3 s holds for a new group.
 #[test]

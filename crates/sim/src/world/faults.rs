@@ -3,6 +3,7 @@
 use super::World;
 use crate::machine::Stage;
 use crate::routes::Routes;
+use base::Clock;
 use std::path::{Path, PathBuf};
 use storage::{Disk, DiskFault, FaultyMemDisk};
 
@@ -10,6 +11,9 @@ impl World {
     /// Something goes wrong, or is put right.
     pub(super) async fn fault(&mut self) {
         let faults = self.options.faults;
+        if self.application.is_some() && self.is_cluster() && self.scheduler.below(2) == 0 {
+            return self.late_fetch_responses();
+        }
         if let Some(application) = self.application.as_mut().filter(|_| self.scheduler.below(3) > 0) {
             self.model.seen.instance_ends += 1;
             return application.end_an_instance(&mut self.between, &mut self.trace);
@@ -73,6 +77,15 @@ impl World {
     fn false_alarm(&mut self, at: usize) {
         self.trace.note("false alarm", [at as i64, 0, 0, 0]);
         self.model.seen.false_alarms += self.between.false_alarm(at);
+    }
+
+    fn late_fetch_responses(&mut self) {
+        let at = self.scheduler.below(self.machines.len() as u64) as usize;
+        let [before, after] = [500, 2_000].map(|millis| self.scheduler.below(millis).cast_signed());
+        self.trace.note("late fetch responses", [at as i64, before, after, 0]);
+        self.model.seen.late_responses += 1;
+        let deposed_at = self.clock.monotonic().plus_millis(before);
+        self.between.hold_fetches(at, deposed_at, deposed_at.plus_millis(after));
     }
 
     /// All machines lose their power at once.

@@ -4,17 +4,19 @@
 //! The application is a program of its own with an unmodified client (`tests/conformance/peers/go/mover/main.go`). It
 //! writes each number that it reads to the same partition of another topic, and moves money between accounts for it. At
 //! the end the output is the input, each record once and in order. Meanwhile no reader of committed records may ever
-//! miss any money.
+//! miss any money, and the history checker finds no aborted read and no torn transaction.
 
 use crate::Options;
 use crate::cluster::{Blow, Cluster, Own, POWER_CUTS, Reader};
 use crate::rng::Rng;
 use crate::wire::messages;
-use conformance::fault::{During, Fault, ensure, fail};
+use conformance::fault::{During, Fault, ensure};
 use conformance::network::Cut;
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, now, run, until};
 use conformance::rig::Scene;
+use history::{Ending, Kind, Transaction, TransactionHistory, Visible, check_transactions};
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
@@ -77,27 +79,43 @@ pub(super) fn whoever_loses_power(scene: &Scene<'_>, options: &Options) -> Resul
 }
 
 fn play_once(scene: &Scene<'_>, blows: &[(Victim, Blow)], own: Own, seed: u64) -> Result<(), Fault> {
-    let (figures, difference) = play(scene, "once", blows, own, seed)?;
-    difference.map_or(Ok(()), fail)?;
-    scene.figure(&format!("{figures}; seed {seed}"));
+    let (figures, history) = play(scene, "once", blows, own, seed, false)?;
+    let anomalies: Vec<String> = check_transactions(&history).anomalies.iter().map(ToString::to_string).collect();
+    ensure(anomalies.is_empty(), || anomalies.join("; "))?;
+    scene.figure(&format!("{figures}; {} transactions checked; seed {seed}", history.transactions.len()));
     Ok(())
 }
 
-/// An application that does not commit its offsets in its transactions writes again what it has written.
-pub(super) fn offsets_apart(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
-    let (_, difference) = play(scene, "apart", &[(Victim::Application, Blow::Kill)], Own::Process, options.seed)?;
-    let Some(difference) = difference else { return fail("records were written twice, and it was not noticed") };
-    ensure(difference.contains("again"), || format!("something else was noticed: {difference}"))
+fn expect(history: &TransactionHistory, kind: Kind) -> Result<(), Fault> {
+    let verdict = check_transactions(history);
+    ensure(verdict.has(kind), || format!("the checker reports {:?} instead of {kind:?}", verdict.anomalies))
 }
 
-/// Plays a whole run; what it was like, and where the output differs from the input.
+/// An application that does not commit its offsets in its transactions writes again what it has written. The same
+/// history without one record of a committed transaction has a torn transaction.
+pub(super) fn offsets_apart(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+    let (_, mut history) =
+        play(scene, "apart", &[(Victim::Application, Blow::Kill)], Own::Process, options.seed, false)?;
+    expect(&history, Kind::Duplicate)?;
+    history.outputs.get_mut("accounts-0").and_then(Vec::pop);
+    expect(&history, Kind::Torn)
+}
+
+/// A consumer that ignores the aborted transactions of a Fetch response receives aborted records.
+pub(super) fn aborts_ignored(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+    let (_, history) = play(scene, "once", &[(Victim::Application, Blow::Kill)], Own::Process, options.seed, true)?;
+    expect(&history, Kind::AbortedRead)
+}
+
+/// Plays a whole run, and returns its statistics and its history.
 fn play(
     scene: &Scene<'_>,
     offsets: &str,
     blows: &[(Victim, Blow)],
     own: Own,
     seed: u64,
-) -> Result<(String, Option<String>), Fault> {
+    ignores_aborts: bool,
+) -> Result<(String, TransactionHistory), Fault> {
     let started = now();
     let mut play = Play::begin(scene, offsets, own)?;
     let (mut rng, mut sent, mut longest) = (Rng::new(seed), 0, (Duration::ZERO, String::new()));
@@ -115,7 +133,7 @@ fn play(
         sent += ROUND;
     }
     play.cluster.revive()?;
-    let difference = play.end(sent)?;
+    let history = play.end(sent, ignores_aborts)?;
     let partitions = (0..PARTITIONS).flat_map(|index| [("in", index), ("out", index)]).chain([("accounts", 0)]);
     let equal: usize =
         partitions.map(|(topic, index)| play.cluster.await_equal_logs(topic, index)).sum::<Result<_, _>>()?;
@@ -132,7 +150,7 @@ fn play(
         longest.1,
     );
     play.cluster.stop()?;
-    Ok((figures, difference))
+    Ok((figures, history))
 }
 
 struct Play<'a> {
@@ -149,6 +167,8 @@ struct Play<'a> {
     accounts: Reader,
     /// The money that is on no account, and how often that was looked at.
     missing: i64,
+    /// How many changes of the accounts are included in `missing`.
+    counted: usize,
     counts: u64,
 }
 
@@ -166,6 +186,7 @@ impl<'a> Play<'a> {
             written: readers("out"),
             accounts: Reader::new("accounts", 0),
             missing: 0,
+            counted: 0,
             counts: 0,
         };
         play.mover(&["make"])?;
@@ -206,7 +227,8 @@ impl<'a> Play<'a> {
         }
         if self.application.is_none() {
             let log = self.scene.path("application.log");
-            self.application = Some(Running::start(&mut self.command(&["move", self.offsets]), &log)?);
+            let mut command = self.command(&["move", self.offsets]);
+            self.application = Some(Running::start(command.arg(self.scene.path("transactions")), &log)?);
         }
         let written = self.written();
         for reader in &mut self.written {
@@ -217,7 +239,8 @@ impl<'a> Play<'a> {
         }
         if self.accounts.read(&self.cluster)? {
             self.counts += 1;
-            self.missing += missing(&std::mem::take(&mut self.accounts.values))?;
+            self.missing +=
+                missing(&self.accounts.values[std::mem::replace(&mut self.counted, self.accounts.values.len())..])?;
             ensure(self.missing == 0, || format!("{} of the money is on no account", self.missing))?;
         }
         Ok(())
@@ -246,47 +269,53 @@ impl<'a> Play<'a> {
         self.cluster.strike(node, blow)
     }
 
-    /// Ends the application, reads everything once more, and says where the output is not the input.
-    fn end(&mut self, sent: u64) -> Result<Option<String>, Fault> {
+    /// Ends the application, reads everything once more, and returns the history.
+    fn end(&mut self, sent: u64, ignores_aborts: bool) -> Result<TransactionHistory, Fault> {
         if let Some(application) = self.application.take() {
             let status = application.terminate(CLIENT_DEADLINE)?;
             ensure(status.success(), || format!("SIGTERM ended the application with {status}"))?;
         }
-        let (mut read, mut written) = (readers("in"), readers("out"));
-        read.iter_mut().try_for_each(|reader| reader.read_all(&self.cluster, 0))?;
-        let mut each = written.iter_mut().zip(&self.written);
-        each.try_for_each(|(reader, seen)| reader.read_all(&self.cluster, seen.values.len()))?;
-        let count: usize = read.iter().map(|reader| reader.values.len()).sum();
+        let log = std::fs::read_to_string(self.scene.path("transactions")).during("the application's transactions")?;
+        let mut history = TransactionHistory { transactions: transactions(&log), ..TransactionHistory::default() };
+        for (partition, mut input) in readers("in").into_iter().enumerate() {
+            input.read_all(&self.cluster, 0)?;
+            history.inputs.insert(format!("out-{partition}"), input.values);
+        }
+        let count: usize = history.inputs.values().map(Vec::len).sum();
         ensure(count as u64 == sent, || format!("{count} records are in the input, {sent} were sent"))?;
-        let each = read.iter().zip(&written).zip(&self.written).zip(0..);
-        let differences: Vec<String> = each
-            .filter_map(|(((read, written), seen), partition)| {
-                // A record that was once read as committed is there for ever.
-                let until_then = &written.values[..seen.values.len().min(written.values.len())];
-                let difference =
-                    difference(&seen.values, until_then).or_else(|| difference(&read.values, &written.values));
-                difference.map(|difference| format!("partition {partition}: {difference}"))
-            })
-            .collect();
-        Ok((!differences.is_empty()).then(|| differences.join("; ")))
+        let outputs = (0..).zip(&self.written).map(|(partition, seen)| ("out", partition, seen));
+        for (topic, partition, seen) in outputs.chain([("accounts", 0, &self.accounts)]) {
+            let mut reader = Reader::new(topic, partition);
+            reader.ignores_aborts = ignores_aborts;
+            // Each record of the input moves money twice.
+            reader.read_all(&self.cluster, if topic == "out" { seen.keys.len() } else { 2 * count })?;
+            let is_stable =
+                ignores_aborts || reader.keys.starts_with(&seen.keys) && reader.values.starts_with(&seen.values);
+            ensure(is_stable, || format!("records of {topic}-{partition} changed after they were read as committed"))?;
+            let visible = reader.keys.into_iter().zip(reader.values);
+            let visible = visible.map(|(transaction, value)| Visible { transaction, value });
+            history.outputs.insert(format!("{topic}-{partition}"), visible.collect());
+        }
+        Ok(history)
     }
+}
+
+/// Parses the application's log: `ID RECORDS` when a transaction begins, `ID OUTCOME` when it has ended.
+fn transactions(log: &str) -> BTreeMap<String, Transaction> {
+    let mut all = BTreeMap::new();
+    for (id, word) in log.lines().filter_map(|line| line.split_once(' ')) {
+        let begun = Transaction { records: word.parse().unwrap_or(0), ending: Ending::Unknown };
+        all.entry(id.to_owned()).or_insert(begun).ending = match word {
+            "committed" => Ending::Committed,
+            "aborted" => Ending::Aborted,
+            _ => Ending::Unknown,
+        };
+    }
+    all
 }
 
 fn readers(topic: &'static str) -> Vec<Reader> {
     (0..PARTITIONS).map(|partition| Reader::new(topic, partition)).collect()
-}
-
-/// Where `written` is not `read`.
-fn difference(read: &[String], written: &[String]) -> Option<String> {
-    let at = (0..read.len().max(written.len())).find(|at| read.get(*at) != written.get(*at))?;
-    Some(match (read.get(at), written.get(at)) {
-        (_, Some(written_here)) if written[..at].contains(written_here) => {
-            format!("record {at} is {written_here} again")
-        }
-        (Some(expected), Some(written_here)) => format!("record {at} is {written_here} instead of {expected}"),
-        (Some(expected), None) => format!("{expected} and {} more are missing", read.len() - at - 1),
-        (None, written_here) => format!("{written_here:?} was never sent"),
-    })
 }
 
 /// The money that these changes, `ACCOUNT AMOUNT` each, leave on no account.
@@ -299,21 +328,10 @@ fn missing(changes: &[String]) -> Result<i64, Fault> {
 
 #[cfg(test)]
 mod tests {
-    use super::{difference, missing};
+    use super::missing;
 
     fn texts(texts: &[&str]) -> Vec<String> {
         texts.iter().map(|text| (*text).to_owned()).collect()
-    }
-
-    #[test]
-    fn each_way_to_differ_is_told() {
-        let sent = texts(&["0", "3", "6"]);
-        let said = |written: &[&str]| difference(&sent, &texts(written)).unwrap_or_default();
-        assert_eq!(said(&["0", "3", "6"]), "");
-        assert_eq!(said(&["0", "3", "0", "3", "6"]), "record 2 is 0 again");
-        assert_eq!(said(&["0", "3", "6", "6"]), "record 3 is 6 again");
-        assert_eq!(said(&["0", "6", "3"]), "record 1 is 6 instead of 3");
-        assert_eq!(said(&["0"]), "3 and 1 more are missing");
     }
 
     #[test]

@@ -1,12 +1,15 @@
 //! Queries that the node runs itself: it is killed while they work, and each goes on and counts every record once.
 
 use crate::Options;
+use crate::cluster::{Blow, Cluster, Own, Reader};
 use crate::node::{Node, Plan};
 use crate::rng::Rng;
 use conformance::fault::{During, Fault, ensure};
 use conformance::peers;
-use conformance::process::{CLIENT_DEADLINE, run, until};
+use conformance::process::{CLIENT_DEADLINE, Running, run, until};
 use conformance::rig::Scene;
+use std::cell::RefCell;
+use std::collections::BTreeMap;
 use std::io::{Read, Write};
 use std::net::TcpStream;
 use std::process::Command;
@@ -16,12 +19,13 @@ const KILLS: u32 = 2;
 /// Records before each kill, each in one of so many shops.
 const SALES: u64 = 20_000;
 const SHOPS: u64 = 7;
+/// Records for each leader change.
+const ROUND: u64 = 2_000 * SHOPS;
 
 pub(super) fn go_on(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
     let (mut rng, port) = (Rng::new(options.seed), scene.port());
     let plan = Plan::new(&[scene.path("data")], &scene.path("node.log")).serving_sql(port);
-    let sales: String = (0..SALES).map(|sale| format!("{{\"SHOP\":\"{}\"}}\n", sale % SHOPS)).collect();
-    std::fs::write(scene.path("sales"), sales).during("writing sales")?;
+    write_sales(scene, SALES)?;
     let sell = |node: &Node| {
         let mut command = Command::new(peers::thalweg()?);
         run(command.args(["produce", "-b", &node.address, "sales"]).arg(scene.path("sales")), CLIENT_DEADLINE)
@@ -56,6 +60,84 @@ pub(super) fn go_on(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
         ensure(sold == wanted, || format!("query {query} has counted {sold} of {wanted} sales"))?;
     }
     node.stop()
+}
+
+/// Three nodes run one exactly-once `GROUP BY` while the leader of its input is stopped and killed in turn. The counts
+/// must also become complete while the first node that stops is down, which needs replicas of every internal topic.
+pub(super) fn leader_changes(scene: &Scene<'_>, options: &Options) -> Result<(), Fault> {
+    let (mut rng, ports) = (Rng::new(options.seed), RefCell::new(Vec::new()));
+    let mut cluster = Cluster::start_with(scene, Own::Process, None, |plan| {
+        let port = scene.port();
+        ports.borrow_mut().push(port);
+        // The tasks of a killed node move when its session expires.
+        let sessions = [
+            ("min.session.timeout", "3000"),
+            ("session.timeout", "3000"),
+            ("min.heartbeat.interval", "500"),
+            ("heartbeat.interval", "500"),
+        ];
+        let plan =
+            sessions.iter().fold(plan, |plan, (name, millis)| plan.with(&format!("group.streams.{name}.ms"), millis));
+        plan.started_with(&["--sql", &format!("127.0.0.1:{port}")])
+    })?;
+    let statements = "CREATE STREAM sales (shop STRING) WITH (kafka_topic='sales', value_format='JSON', partitions=3, replicas=3); \
+        CREATE TABLE sold WITH (kafka_topic='sold', value_format='DELIMITED') AS SELECT shop, COUNT(*) AS n FROM sales GROUP BY shop;";
+    ask(ports.borrow()[0], "/ksql", statements)?;
+    write_sales(scene, ROUND)?;
+    let mut results: Vec<Reader> = (0..3).map(|partition| Reader::new("sold", partition)).collect();
+    let changes = options.kills.unwrap_or(KILLS);
+    for (change, sent) in (0..changes).zip((ROUND..).step_by(ROUND as usize)) {
+        let mut command = Command::new(peers::thalweg()?);
+        command.args(["produce", "-b", &cluster.bootstrap(), "sales"]).arg(scene.path("sales"));
+        let producer = Running::start(&mut command, &scene.path("producer.log"))?;
+        await_count(&cluster, &mut results, sent - ROUND + rng.below(2), sent)?;
+        let (leader, blow) =
+            (cluster.leader("sales", rng.below(3) as i32)?, [Blow::Stop, Blow::Kill][change as usize % 2]);
+        cluster.strike(leader, blow)?;
+        results.iter_mut().for_each(Reader::hang_up);
+        if change == 0 {
+            await_count(&cluster, &mut results, sent, sent).during(format!("while node {leader} is down"))?;
+        }
+        cluster.revive()?;
+        producer.await_end(CLIENT_DEADLINE)?;
+        await_count(&cluster, &mut results, sent, sent)
+            .during(format!("change {change}: {blow:?} of node {leader}"))?;
+    }
+    let stored = (0..3).map(|partition| {
+        let mut input = Reader::new("sales", partition);
+        input.read_all(&cluster, 0).map(|()| input.values.len() as u64)
+    });
+    let (stored, counts) = (stored.sum::<Result<u64, Fault>>()?, latest_counts(&cluster, &mut results)?);
+    let is_exact = stored == u64::from(changes) * ROUND && counts.values().all(|count| *count == stored / SHOPS);
+    ensure(is_exact, || format!("{stored} sales are counted as {counts:?}"))?;
+    scene.figure(&format!("{changes} leader changes, {stored} sales counted once; seed {}", options.seed));
+    cluster.stop()
+}
+
+/// Waits until at least `wanted` sales are counted. Fails if more than `sent` are.
+fn await_count(cluster: &Cluster<'_>, results: &mut [Reader], wanted: u64, sent: u64) -> Result<(), Fault> {
+    let total = std::cell::Cell::new(0);
+    until(
+        CLIENT_DEADLINE,
+        || format!("only {} of {wanted} sales are counted", total.get()),
+        || {
+            total.set(latest_counts(cluster, results)?.values().sum());
+            ensure(total.get() <= sent, || format!("{} sales are counted, but only {sent} were sent", total.get()))?;
+            Ok((total.get() >= wanted).then_some(()))
+        },
+    )
+}
+
+/// Reads new results, and returns the latest committed count of each shop.
+fn latest_counts(cluster: &Cluster<'_>, results: &mut [Reader]) -> Result<BTreeMap<String, u64>, Fault> {
+    results.iter_mut().try_for_each(|reader| reader.read(cluster).map(drop))?;
+    let rows = results.iter().flat_map(|reader| reader.keys.iter().zip(&reader.values));
+    Ok(rows.map(|(shop, count)| (shop.clone(), count.parse().unwrap_or(u64::from(u32::MAX)))).collect())
+}
+
+fn write_sales(scene: &Scene<'_>, count: u64) -> Result<(), Fault> {
+    let sales: String = (0..count).map(|sale| format!("{{\"SHOP\":\"{}\"}}\n", sale % SHOPS)).collect();
+    std::fs::write(scene.path("sales"), sales).during("writing sales")
 }
 
 /// All that a query has counted.

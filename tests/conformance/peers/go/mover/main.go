@@ -2,11 +2,14 @@
 //
 //	mover ADDRESSES make                 the topics `in`, `out` and `accounts`
 //	mover ADDRESSES fill FROM TO         the records FROM to TO of `in`, each once
-//	mover ADDRESSES move once|apart      until it is told to end
+//	mover ADDRESSES move once|apart LOG  until it is told to end
 //
 // A record is a number, and orders money to be moved: the application writes the number to `out`, to the partition that it came from, takes an
 // amount from one account and gives it to another. The offsets that it has read up to belong to the same transaction. With `apart` they do not:
 // the application commits them every now and then, as consumers do by default. That is the mistake that a test has to notice.
+//
+// The key of each record is the ID of its transaction. The file LOG gets the line `ID RECORDS` before a transaction writes, and `ID committed` or
+// `ID aborted` once its outcome is acknowledged. With `once`, every seventh transaction is aborted on purpose.
 package main
 
 import (
@@ -52,7 +55,7 @@ func run(ctx context.Context, addresses []string, w []string) error {
 	case "fill":
 		return fill(ctx, common, w[1], w[2])
 	default:
-		return move(ctx, common, w[1] == "apart")
+		return move(ctx, common, w[1] == "apart", w[2])
 	}
 }
 
@@ -91,7 +94,7 @@ func fill(ctx context.Context, opts []kgo.Opt, from, to string) error {
 type application struct {
 	consumer, producer *kgo.Client
 	begin              func() error
-	end                func(context.Context, kgo.TransactionEndTry) error
+	end                func(context.Context, kgo.TransactionEndTry) (bool, error)
 }
 
 func start(opts []kgo.Opt, apart bool) (*application, error) {
@@ -104,11 +107,7 @@ func start(opts []kgo.Opt, apart bool) (*application, error) {
 		if err != nil {
 			return nil, err
 		}
-		end := func(ctx context.Context, try kgo.TransactionEndTry) error {
-			_, err := session.End(ctx, try)
-			return err
-		}
-		return &application{session.Client(), session.Client(), session.Begin, end}, nil
+		return &application{session.Client(), session.Client(), session.Begin, session.End}, nil
 	}
 	consumer, err := kgo.NewClient(append(append(opts, reads...), kgo.AutoCommitInterval(time.Hour))...)
 	if err != nil {
@@ -118,10 +117,17 @@ func start(opts []kgo.Opt, apart bool) (*application, error) {
 	if err != nil {
 		return nil, err
 	}
-	return &application{consumer, producer, producer.BeginTransaction, producer.EndTransaction}, nil
+	end := func(ctx context.Context, try kgo.TransactionEndTry) (bool, error) {
+		return bool(try), producer.EndTransaction(ctx, try)
+	}
+	return &application{consumer, producer, producer.BeginTransaction, end}, nil
 }
 
-func move(ctx context.Context, opts []kgo.Opt, apart bool) error {
+func move(ctx context.Context, opts []kgo.Opt, apart bool, path string) error {
+	log, err := os.OpenFile(path, os.O_APPEND|os.O_CREATE|os.O_WRONLY, 0o644)
+	if err != nil {
+		return err
+	}
 	app, err := start(opts, apart)
 	if err != nil {
 		return err
@@ -131,6 +137,7 @@ func move(ctx context.Context, opts []kgo.Opt, apart bool) error {
 		return err
 	}
 	fmt.Println("moving")
+	started, count := time.Now().UnixNano(), 0
 	for ctx.Err() == nil {
 		fetches := app.consumer.PollRecords(ctx, polled)
 		if fetches.Empty() {
@@ -139,13 +146,22 @@ func move(ctx context.Context, opts []kgo.Opt, apart bool) error {
 		if err := app.begin(); err != nil {
 			return err
 		}
+		count++
+		id := fmt.Sprintf("%d-%d", started, count)
+		if _, err := fmt.Fprintln(log, id, 3*fetches.NumRecords()); err != nil {
+			return err
+		}
 		// A transaction that has begun is ended, also when the application is told to.
-		try := kgo.TryCommit
-		if err := write(context.Background(), app.producer, fetches.Records()); err != nil {
+		try := kgo.TransactionEndTry(apart || count%7 != 0)
+		if err := write(context.Background(), app.producer, []byte(id), fetches.Records()); err != nil {
 			fmt.Println("aborting:", err)
 			try = kgo.TryAbort
 		}
-		if err := app.end(context.Background(), try); err != nil {
+		committed, err := app.end(context.Background(), try)
+		if err != nil {
+			return err
+		}
+		if _, err := fmt.Fprintln(log, id, map[bool]string{true: "committed", false: "aborted"}[committed]); err != nil {
 			return err
 		}
 	}
@@ -153,7 +169,7 @@ func move(ctx context.Context, opts []kgo.Opt, apart bool) error {
 }
 
 // Takes the money, and gives it when that is on its way: a reader of everything sees it missing.
-func write(ctx context.Context, producer *kgo.Client, records []*kgo.Record) error {
+func write(ctx context.Context, producer *kgo.Client, id []byte, records []*kgo.Record) error {
 	var taken, given []*kgo.Record
 	for _, record := range records {
 		n, err := strconv.Atoi(string(record.Value))
@@ -161,8 +177,8 @@ func write(ctx context.Context, producer *kgo.Client, records []*kgo.Record) err
 			return err
 		}
 		amount := 1 + n%500
-		taken = append(taken, change(n%accounts, -amount))
-		given = append(given, change((n+1+n%(accounts-1))%accounts, amount), &kgo.Record{Topic: "out", Partition: record.Partition, Value: record.Value})
+		taken = append(taken, change(id, n%accounts, -amount))
+		given = append(given, change(id, (n+1+n%(accounts-1))%accounts, amount), &kgo.Record{Topic: "out", Partition: record.Partition, Key: id, Value: record.Value})
 	}
 	if err := producer.ProduceSync(ctx, taken...).FirstErr(); err != nil {
 		return err
@@ -170,6 +186,6 @@ func write(ctx context.Context, producer *kgo.Client, records []*kgo.Record) err
 	return producer.ProduceSync(ctx, given...).FirstErr()
 }
 
-func change(account, amount int) *kgo.Record {
-	return &kgo.Record{Topic: "accounts", Value: []byte(fmt.Sprintf("%d %d", account, amount))}
+func change(id []byte, account, amount int) *kgo.Record {
+	return &kgo.Record{Topic: "accounts", Key: id, Value: []byte(fmt.Sprintf("%d %d", account, amount))}
 }

@@ -1,0 +1,132 @@
+//! Checks transactions: what `read_committed` consumers see, and copies that must be exactly once.
+
+use super::{Kind, Verdict};
+use std::collections::{BTreeMap, BTreeSet};
+
+/// How a transaction ended, as far as its producer knows.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Ending {
+    /// The commit was acknowledged.
+    Committed,
+    /// The abort was acknowledged.
+    Aborted,
+    /// The producer failed or was killed first. Either outcome is correct.
+    Unknown,
+}
+
+/// One attempt at a transaction.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub struct Transaction {
+    /// How many records it was going to write, over all partitions.
+    pub records: usize,
+    /// How it ended.
+    pub ending: Ending,
+}
+
+/// A record that a `read_committed` consumer received.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Visible {
+    /// The ID of the transaction that wrote it.
+    pub transaction: String,
+    /// Its value.
+    pub value: String,
+}
+
+/// The transactions of a run, and the records that were readable after all of them had ended.
+#[derive(Clone, Debug, Default)]
+pub struct TransactionHistory {
+    /// Every attempt, by an ID that is unique to it.
+    pub transactions: BTreeMap<String, Transaction>,
+    /// The records of each partition that the transactions wrote to, in offset order.
+    pub outputs: BTreeMap<String, Vec<Visible>>,
+    /// For each output partition that is a copy: the values of its input, which are all different.
+    pub inputs: BTreeMap<String, Vec<String>>,
+}
+
+/// Finds aborted reads, torn and lost transactions, and copies that are not exactly once.
+#[must_use]
+pub fn check_transactions(history: &TransactionHistory) -> Verdict {
+    let (mut verdict, mut visible) = (Verdict::default(), BTreeMap::<&str, usize>::new());
+    history.outputs.values().flatten().for_each(|record| *visible.entry(&record.transaction).or_default() += 1);
+    for (id, Transaction { records, ending }) in &history.transactions {
+        let seen = visible.remove(id.as_str()).unwrap_or(0);
+        let kind = match ending {
+            Ending::Aborted if seen > 0 => Kind::AbortedRead,
+            Ending::Committed if seen == 0 && *records > 0 => Kind::Lost,
+            _ if seen > *records => Kind::Duplicate,
+            _ if seen > 0 && seen < *records => Kind::Torn,
+            _ => continue,
+        };
+        verdict.add(kind, || format!("{seen} of {records} records of transaction {id} ({ending:?}) are visible"));
+    }
+    for (id, seen) in visible {
+        verdict.add(Kind::Foreign, || format!("{seen} records are visible of transaction {id}, which never began"));
+    }
+    for (partition, input) in &history.inputs {
+        check_copy(&mut verdict, partition, input, history.outputs.get(partition).map_or(&[], Vec::as_slice));
+    }
+    verdict
+}
+
+fn check_copy(verdict: &mut Verdict, partition: &str, input: &[String], output: &[Visible]) {
+    let positions: BTreeMap<&String, usize> = input.iter().zip(0..).collect();
+    let (mut copied, mut highest) = (BTreeSet::new(), 0);
+    for Visible { value, .. } in output {
+        let kind = match positions.get(value) {
+            None => Kind::Foreign,
+            Some(_) if !copied.insert(value) => Kind::Duplicate,
+            Some(position) if *position < highest => Kind::Reordered,
+            Some(position) => {
+                highest = *position;
+                continue;
+            }
+        };
+        verdict.add(kind, || format!("{value} in the copy {partition}"));
+    }
+    for value in input.iter().filter(|value| !copied.contains(value)) {
+        verdict.add(Kind::Lost, || format!("{value} is missing from the copy {partition}"));
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{Ending, Kind, Transaction, TransactionHistory, Visible, check_transactions};
+
+    /// Checks a history in which `a` committed, `b` aborted, and the ending of `c` is unknown. Each transaction wrote
+    /// one record to `copy`, whose input is 1 and 2, and one to `side`. A record is its transaction and its value.
+    fn anomalies(copy: &str, side: &str) -> Vec<Kind> {
+        let record = |word: &str| Visible { transaction: word[..1].to_owned(), value: word[1..].to_owned() };
+        let output = |name: &str, records: &str| (name.to_owned(), records.split_whitespace().map(record).collect());
+        let endings = [("a", Ending::Committed), ("b", Ending::Aborted), ("c", Ending::Unknown)];
+        let history = TransactionHistory {
+            transactions: endings.map(|(id, ending)| (id.to_owned(), Transaction { records: 2, ending })).into(),
+            outputs: [output("copy", copy), output("side", side)].into(),
+            inputs: [("copy".to_owned(), vec!["1".to_owned(), "2".to_owned()])].into(),
+        };
+        check_transactions(&history).anomalies.iter().map(|anomaly| anomaly.kind).collect()
+    }
+
+    #[test]
+    fn a_correct_history_has_no_anomaly() {
+        assert_eq!(anomalies("a1 c2", "ax cx"), []);
+    }
+
+    #[test]
+    fn each_anomaly_is_found() {
+        for (copy, side, expected) in [
+            ("a1 b2", "ax bx", &[Kind::AbortedRead][..]),
+            ("a1 c2", "ax bx cx", &[Kind::AbortedRead]),
+            ("a1 c2", "cx", &[Kind::Torn]),
+            ("a1 c2", "ax", &[Kind::Torn]),
+            ("c2", "cx", &[Kind::Lost, Kind::Lost]),
+            ("a1", "ax", &[Kind::Lost]),
+            ("a1 c2", "ax ax cx", &[Kind::Duplicate]),
+            ("a1 c1", "ax cx", &[Kind::Duplicate, Kind::Lost]),
+            ("c2 a1", "ax cx", &[Kind::Reordered]),
+            ("a1 c2", "ax cx zx", &[Kind::Foreign]),
+            ("a1 c3", "ax cx", &[Kind::Foreign, Kind::Lost]),
+        ] {
+            assert_eq!(anomalies(copy, side), expected, "{copy} / {side}");
+        }
+    }
+}
