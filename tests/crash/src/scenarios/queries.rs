@@ -69,15 +69,6 @@ pub(super) fn leader_changes(scene: &Scene<'_>, options: &Options) -> Result<(),
     let mut cluster = Cluster::start_with(scene, Own::Process, None, |plan| {
         let port = scene.port();
         ports.borrow_mut().push(port);
-        // The tasks of a killed node move when its session expires.
-        let sessions = [
-            ("min.session.timeout", "3000"),
-            ("session.timeout", "3000"),
-            ("min.heartbeat.interval", "500"),
-            ("heartbeat.interval", "500"),
-        ];
-        let plan =
-            sessions.iter().fold(plan, |plan, (name, millis)| plan.with(&format!("group.streams.{name}.ms"), millis));
         plan.started_with(&["--sql", &format!("127.0.0.1:{port}")])
     })?;
     let statements = "CREATE STREAM sales (shop STRING) WITH (kafka_topic='sales', value_format='JSON', partitions=3, replicas=3); \
