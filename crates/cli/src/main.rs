@@ -34,7 +34,9 @@ fn main() -> ExitCode {
             return ExitCode::from(USAGE);
         }
     };
-    match cmd::run(args) {
+    let outcome = cmd::run(args);
+    telemetry::flush_logs();
+    match outcome {
         Ok(code) => code,
         // The program that read our output has closed it: not a failure.
         Err(output::Failure::ReaderGone) => ExitCode::SUCCESS,

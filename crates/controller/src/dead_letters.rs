@@ -1,6 +1,6 @@
 //! Records who configured the dead-letter topic of a share group (KIP-1191).
 //!
-//! Brokers write dead letters long after the request that asked for them. They authorize each write as that user, who
+//! Brokers write dead letters long after the request that configured them. They authorize each write as that user, who
 //! could otherwise use the broker to write to any dead-letter topic and to copy records of any topic.
 
 use crate::{Asked, Controller};

@@ -11,7 +11,15 @@ type Configs = BTreeMap<String, String>;
 const COMPACTED: &[(&str, &str)] = &[("cleanup.policy", "compact")];
 const RETAINED: &[(&str, &str)] = &[("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
 /// Configs that an internal topic may have only with this value.
-const FIXED_IF_SET: [(&str, &str); 2] = [("durability", "fsync"), ("remote.storage.enable", "false")];
+const FIXED_IF_SET: [(&str, &str); 5] = [
+    ("durability", "fsync"),
+    ("remote.storage.enable", "false"),
+    ("unclean.leader.election.enable", "false"),
+    ("confluent.key.schema.validation", "false"),
+    ("confluent.value.schema.validation", "false"),
+];
+/// Lower bounds: writers need batches of the default size, and a reader must reach a tombstone before it is removed.
+const AT_LEAST: [(&str, i64); 2] = [("max.message.bytes", 1 << 20), ("delete.retention.ms", 3_600_000)];
 
 /// The rules for one internal topic.
 pub(crate) struct InternalTopic {
@@ -44,6 +52,11 @@ impl InternalTopic {
         TOPICS.iter().find(|topic| topic.name == name)
     }
 
+    /// Returns the names of all internal topics.
+    pub(crate) fn names() -> impl Iterator<Item = &'static str> {
+        TOPICS.iter().map(|topic| topic.name)
+    }
+
     /// Adds the required configs that a new topic does not set, and checks the others.
     pub(crate) fn complete(&self, configs: &mut Configs) -> Result<(), Refusal> {
         for (key, value) in self.required {
@@ -59,6 +72,12 @@ impl InternalTopic {
         for (key, value) in changed {
             if !after.get(*key).is_some_and(|set| set.trim().eq_ignore_ascii_case(value)) {
                 let why = format!("Internal topic {} must have {key}={value}, or it could lose state.", self.name);
+                return Err(Refusal::new(ErrorCode::InvalidConfig, why));
+            }
+        }
+        for (key, least) in AT_LEAST.into_iter().filter(|(key, _)| before.get(*key) != after.get(*key)) {
+            if after.get(key).and_then(|set| set.trim().parse::<i64>().ok()).is_some_and(|set| set < least) {
+                let why = format!("Internal topic {} must have {key} of at least {least}.", self.name);
                 return Err(Refusal::new(ErrorCode::InvalidConfig, why));
             }
         }

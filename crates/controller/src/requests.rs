@@ -51,7 +51,7 @@ pub struct Asked<'a> {
     pub kraft_version: i16,
     /// The principal that asks, such as `User:alice`; empty when a node does.
     pub by: &'a str,
-    /// The address of the client that asks; `None` when a node does.
+    /// The address of the client; `None` for a request from a node.
     pub host: Option<IpAddr>,
     /// For changes that have a quota.
     pub spend: Spend<'a>,

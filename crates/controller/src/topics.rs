@@ -77,6 +77,12 @@ impl Controller {
             let why = format!("Topic '{}' collides with existing topic: {other}", topic.name);
             return Err(Refusal::new(ErrorCode::InvalidTopicException, why));
         }
+        if let Some(other) =
+            InternalTopic::names().find(|other| *other != topic.name && has_collision(other, &topic.name))
+        {
+            let why = format!("Topic '{}' collides with internal topic: {other}", topic.name);
+            return Err(Refusal::new(ErrorCode::InvalidTopicException, why));
+        }
         let mut configs = BTreeMap::new();
         for config in &topic.configs {
             let Some(value) = &config.value else {

@@ -17,6 +17,6 @@ pub const GROUP_LAG: u32 = 10_002;
 
 /// The identity that a connection's requests are authorized as, in ApiVersions. The text is `HOST TYPE:NAME`.
 ///
-/// An empty value in the request queries it. Any other value sets it, which requires CLUSTER_ACTION, like an Envelope
-/// request (KIP-590). The response has the identity from then on.
+/// An empty value in the request queries it. Any other value sets it, which requires CLUSTER_ACTION and ALTER on the
+/// cluster. That grants nothing new: a principal with ALTER can create any ACL. The response has the current identity.
 pub const IDENTITY: u32 = 10_003;

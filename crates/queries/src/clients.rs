@@ -265,6 +265,10 @@ impl Client {
         if words.is_query() {
             return self.table(text).await.map(Answered::Rows);
         }
+        let read_only = || Error::said("the Postgres port is read-only; run this statement with `thalweg sql`").into();
+        if sql::is_change(&self.session.catalog.substitute(text).map_err(Error::from)?) {
+            return Err(read_only());
+        }
         match self.session.execute(text).await? {
             Outcome::Table { columns, rows, .. } => {
                 let columns =
@@ -273,7 +277,7 @@ impl Client {
                 Ok(Answered::Rows(Table { columns, rows, tag: "SELECT" }))
             }
             Outcome::Done(_) => Ok(Answered::Done("SET")),
-            _ => Err(Error::said("clients of Postgres only read here; write it in `thalweg sql`").into()),
+            _ => Err(read_only()),
         }
     }
 

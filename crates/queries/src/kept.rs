@@ -21,6 +21,9 @@ use std::sync::Arc;
 /// The topic of the statements.
 pub const TOPIC: &str = "_thalweg_sql";
 
+/// The limit on a record's key and value. A batch with it stays below the default `max.message.bytes`.
+const RECORD_BYTES_MAX: usize = 1_000_000;
+
 /// Key and value of a record; without a value it deletes.
 pub(crate) type Record = (String, Option<String>);
 
@@ -70,8 +73,8 @@ impl KeptQuery {
     ) -> Result<KeptQuery, Error> {
         let Beginning { id, application, author } = beginning;
         let sources = query.sources();
-        let types = catalog.types().map(|(_, declaration)| declaration);
-        let mut declarations: Vec<String> = types.chain(sources.iter().map(|source| source.declaration())).collect();
+        let mut declarations = catalog.types_in(statement);
+        declarations.extend(sources.iter().map(|source| source.declaration()));
         // A stream that is only added to has to be there when the statement is read again.
         if query.kind == "INSERTQUERY" && !sources.iter().any(|source| source.name == query.into.name) {
             declarations.push(query.into.declaration());
@@ -145,12 +148,14 @@ pub(crate) struct Kept {
     pub(crate) queries: BTreeMap<String, Arc<KeptQuery>>,
     /// The principals that created sources and types, by record key.
     pub(crate) owners: BTreeMap<String, String>,
+    /// The size of each record in bytes, by its key.
+    sizes: BTreeMap<String, usize>,
 }
 
 impl Kept {
     pub(crate) fn new(schemas: Arc<dyn Schemas>) -> Kept {
         let catalog = Catalog::new(now_millis).with_schemas(schemas);
-        Kept { catalog, queries: BTreeMap::new(), owners: BTreeMap::new() }
+        Kept { catalog, queries: BTreeMap::new(), owners: BTreeMap::new(), sizes: BTreeMap::new() }
     }
 
     /// Returns whether a source, type or query is stored under the record `key`.
@@ -171,11 +176,44 @@ impl Kept {
         }
     }
 
+    /// Returns the bytes of all records that `principal` owns.
+    pub(crate) fn bytes_of(&self, principal: &str) -> usize {
+        self.sizes.iter().filter(|(key, _)| self.owner(key) == Some(principal)).map(|(_, bytes)| bytes).sum()
+    }
+
+    /// Returns the state after `records`.
+    ///
+    /// # Errors
+    /// Returns an error if a record is too large to be stored, or could not be loaded again.
+    pub(crate) fn with(&self, records: &[Record]) -> Result<Kept, Error> {
+        let mut next = self.clone();
+        for (key, value) in records {
+            let loaded = match key.len() + value.as_ref().map_or(0, String::len) {
+                bytes if bytes > RECORD_BYTES_MAX => {
+                    Err(format!("it has {bytes} bytes, and the limit is {RECORD_BYTES_MAX}"))
+                }
+                _ => next.load(key, value.as_deref()),
+            };
+            loaded.map_err(|why| Error::said(format!("this statement cannot be stored in {TOPIC}: {why}")))?;
+        }
+        Ok(next)
+    }
+
     /// Takes over a record. One that a later version has written may mean nothing here, and is left out with a word.
     pub(crate) fn apply(&mut self, key: &[u8], value: Option<&[u8]>) {
         let text = |bytes| std::str::from_utf8(bytes).unwrap_or_default();
         let (key, value) = (text(key), value.map(text));
-        let outcome = match key.split_once('/') {
+        if let Err(why) = self.load(key, value) {
+            tracing::warn!("the record {key} of {TOPIC} is left out: {why}");
+        }
+    }
+
+    fn load(&mut self, key: &str, value: Option<&str>) -> Result<(), String> {
+        match value {
+            Some(value) => self.sizes.insert(key.to_owned(), key.len() + value.len()),
+            None => self.sizes.remove(key),
+        };
+        match key.split_once('/') {
             Some(("source", name)) => {
                 self.catalog.forget_source(name);
                 self.declare(value)
@@ -203,9 +241,6 @@ impl Kept {
                 Ok(())
             }
             _ => Err("its key is unknown".to_owned()),
-        };
-        if let Err(why) = outcome {
-            tracing::warn!("the record {key} of {TOPIC} is left out: {why}");
         }
     }
 

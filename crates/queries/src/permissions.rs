@@ -6,11 +6,13 @@
 use crate::error::Error;
 use crate::registered::Registered;
 use authorizer::{Operation, Resource};
+use parking_lot::Mutex;
 use schemas::Schema;
 use schemas::rest::{Needed, Of};
 use serde::{Deserialize, Serialize};
 use sql::{Catalog, Persistent, Schemas, WrittenSchema};
-use std::collections::BTreeSet;
+use std::collections::btree_map::Entry;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
@@ -86,8 +88,11 @@ impl Permissions {
         self.require_any(&choices.collect::<Vec<_>>())
     }
 
-    /// Removes the streams and tables whose topics the user may not describe, and returns their names.
-    pub(crate) fn hide_sources(&self, catalog: &mut Catalog) -> BTreeSet<String> {
+    /// Limits `catalog` to the schemas that the user may read, and to the streams and tables whose topics the user may
+    /// describe. Returns the names of the removed streams and tables.
+    pub(crate) fn restrict(&self, catalog: &mut Catalog) -> BTreeSet<String> {
+        let schemas = UserSchemas { permissions: self.clone(), readable: Mutex::default() };
+        *catalog = catalog.clone().with_schemas(Arc::new(schemas));
         let hidden = catalog.sources().filter(|of| !self.allows(Operation::Describe, Resource::topic(&of.topic)));
         let hidden: BTreeSet<String> = hidden.map(|source| source.name.clone()).collect();
         hidden.iter().for_each(|name| catalog.forget_source(name));
@@ -95,22 +100,40 @@ impl Permissions {
     }
 }
 
-/// The schemas that the user's declarations may take their columns from.
-impl Schemas for Permissions {
+/// The schemas that a user's statements may take their columns from.
+struct UserSchemas {
+    permissions: Permissions,
+    /// Whether the user may read a schema, by ID. A query looks up a schema for every record.
+    readable: Mutex<BTreeMap<i32, Result<(), String>>>,
+}
+
+impl UserSchemas {
+    fn require_subject(&self, subject: &str) -> Result<(), String> {
+        self.permissions.require_on_subject(Operation::Describe, subject).map_err(|error| error.to_string())
+    }
+}
+
+impl Schemas for UserSchemas {
     fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, String> {
-        if let Some(needed) = Needed::on_any(&self.schemas.state()?.subjects_with(id, None)) {
-            self.require_needed(&needed).map_err(|error| error.to_string())?;
-        }
-        self.schemas.by_id(id)
+        let Some(schema) = self.permissions.schemas.by_id(id)? else { return Ok(None) };
+        let readable = match self.readable.lock().entry(id) {
+            Entry::Occupied(known) => known.get().clone(),
+            Entry::Vacant(unknown) => {
+                let needed = Needed::on_resolved_schema(&self.permissions.schemas.state()?, id);
+                let allowed = needed.iter().try_for_each(|needed| self.permissions.require_needed(needed));
+                unknown.insert(allowed.map_err(|error| error.to_string())).clone()
+            }
+        };
+        readable.map(|()| Some(schema))
     }
 
     fn latest_id(&self, subject: &str) -> Result<Option<i32>, String> {
-        self.require_on_subject(Operation::Describe, subject).map_err(|error| error.to_string())?;
-        self.schemas.latest_id(subject)
+        self.require_subject(subject)?;
+        self.permissions.schemas.latest_id(subject)
     }
 
     fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, String> {
-        self.require_on_subject(Operation::Describe, &schema.subject).map_err(|error| error.to_string())?;
-        self.schemas.id_of(schema)
+        self.require_subject(&schema.subject)?;
+        self.permissions.schemas.id_of(schema)
     }
 }

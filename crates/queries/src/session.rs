@@ -116,7 +116,7 @@ impl Session {
         }
         self.catalog = kept.catalog.with_settings_of(&self.catalog);
         if let Some(permissions) = &self.permissions {
-            permissions.hide_sources(&mut self.catalog);
+            permissions.restrict(&mut self.catalog);
         }
         engine.known = Some((kept, Instant::now()));
         engine.version += 1;

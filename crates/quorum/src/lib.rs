@@ -410,8 +410,12 @@ impl MetadataQuorum {
     }
 
     /// Carries out the outputs that [`MetadataQuorum::append`] has deferred.
+    ///
+    /// Must be called before anything that can end the leadership: a former leader would take its own records for
+    /// fetched ones, and apply them twice.
     fn write_deferred(&self, inner: &mut Inner) -> Result<(), DiskError> {
-        if inner.deferred.is_empty() { Ok(()) } else { self.carry_out(inner, Vec::new()) }
+        let deferred = std::mem::take(&mut inner.deferred);
+        if deferred.is_empty() { Ok(()) } else { self.carry_out(inner, deferred) }
     }
 
     /// Makes everything appended durable, here and now.

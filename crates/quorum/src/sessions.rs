@@ -31,7 +31,7 @@ impl SessionEvents {
 }
 
 impl MetadataQuorum {
-    /// Fences a broker whose process has exited: at once, or in a later [`MetadataQuorum::fence_brokers`].
+    /// Fences a broker whose process has exited: immediately, or in a later [`MetadataQuorum::fence_brokers`].
     ///
     /// # Errors
     /// Returns KAFKA_STORAGE_ERROR if the metadata log has failed.

@@ -34,7 +34,7 @@ impl<T> StateLock<T> {
         self.guard(self.state.lock())
     }
 
-    /// Returns `None` if the lock does not become free at once.
+    /// Returns `None` if the lock does not become free within [`BRIEF`].
     pub(crate) fn try_lock(&self) -> Option<StateGuard<'_, T>> {
         self.state.try_lock_for(BRIEF).map(|state| self.guard(state))
     }

@@ -127,9 +127,12 @@ impl MetadataQuorum {
     /// Leaves the lead to another voter, if this node has it: the first thing that a node does to stop.
     pub fn resign(&self) {
         let mut inner = self.inner.lock();
-        let mut out = Vec::new();
-        inner.quorum.resign(&mut out);
-        if let Err(error) = self.carry_out(&mut inner, out) {
+        let resigned = self.write_deferred(&mut inner).and_then(|()| {
+            let mut out = Vec::new();
+            inner.quorum.resign(&mut out);
+            self.carry_out(&mut inner, out)
+        });
+        if let Err(error) = resigned {
             self.fail(&error);
         }
     }
@@ -157,6 +160,7 @@ impl MetadataQuorum {
 
     /// Steps the raft core and carries out its wishes. A node that has won an election takes over.
     pub(crate) fn step(&self, inner: &mut Inner, input: Input) -> Result<(), DiskError> {
+        self.write_deferred(inner)?;
         let (now, wall) = (self.around.clock.monotonic(), self.around.clock.wall());
         let (led, epoch) = (inner.quorum.is_leader(), inner.quorum.epoch());
         let mut out = Vec::new();
@@ -198,7 +202,8 @@ impl MetadataQuorum {
 
     pub(crate) fn carry_out(&self, inner: &mut Inner, out: Vec<Output>) -> Result<(), DiskError> {
         inner.nodes.follow(inner.quorum.voter_history().latest());
-        let mut out = std::mem::take(&mut inner.deferred).into_iter().chain(out).peekable();
+        assert!(inner.deferred.is_empty(), "deferred outputs are carried out before the Raft state changes");
+        let mut out = out.into_iter().peekable();
         while let Some(output) = out.next() {
             match output {
                 // Nothing is done or told between the two. The only voter goes from candidate to leader like this.

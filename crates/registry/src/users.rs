@@ -300,7 +300,7 @@ impl User {
     /// Checks that the user has all of the `needed` permissions, and records each decision in the audit log.
     ///
     /// # Errors
-    /// Returns 403 for the first permission that is missing, and 503 if the cluster cannot be asked.
+    /// Returns 403 for the first permission that is missing, and 503 if the cluster is unreachable.
     pub async fn check(&self, from: IpAddr, needed: &[Needed]) -> Result<(), Refusal> {
         for one in needed {
             self.check_one(from, one).await?;

@@ -5,7 +5,7 @@ use crate::compile::{Compiler, OwnTypes, nearest};
 use crate::error::{Refused, Result, refuse};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Registry, Schemas};
-use crate::lexer::substitute;
+use crate::lexer::{Kind as TokenKind, substitute, tokens};
 use crate::parser::Parser;
 use crate::plan::{Plan, plan};
 use crate::query::{Answer, Open, Persistent};
@@ -13,7 +13,7 @@ use crate::relation::Sources;
 use crate::source::{Defaults, Options, PSEUDO, Source, create, declared, of_role, quoted};
 use crate::types::Type;
 use crate::value::Value;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 mod insert;
@@ -244,6 +244,17 @@ impl Catalog {
         self.types.iter().map(|(name, of)| (name.as_str(), format!("CREATE TYPE {} AS {of}", quoted(name))))
     }
 
+    /// Returns the declarations of the named types that a valid `statement` may refer to.
+    #[must_use]
+    pub fn types_in(&self, statement: &str) -> Vec<String> {
+        let names = tokens(statement).into_iter().flatten().filter_map(|token| match token.kind {
+            TokenKind::Word(name) | TokenKind::Quoted(name) => Some(name),
+            _ => None,
+        });
+        let names: BTreeSet<String> = names.collect();
+        self.types().filter(|(name, _)| names.contains(*name)).map(|(_, declaration)| declaration).collect()
+    }
+
     /// Forgets a stream or table.
     pub fn forget_source(&mut self, name: &str) {
         self.sources.remove(name);
@@ -317,6 +328,7 @@ impl Catalog {
                     return refuse(name.at, format!("there is a type {} already; DROP TYPE {0} first", name.text));
                 }
                 let of = Type::resolve(&of, &self.types)?;
+                crate::limits::check_type(name.at, &of)?;
                 self.types.entry(name.text.clone()).or_insert(of);
                 done(format!("{} is a type", name.text))
             }
@@ -363,7 +375,7 @@ impl Catalog {
             };
             let value = Compiler::new(&[], &self.types, self.clock).compile(written)?;
             let name = name.as_ref().map_or_else(|| format!("KSQL_COL_{}", columns.len()), |name| name.text.clone());
-            row.push(value.value(&[]));
+            row.push(value.constant(*at)?);
             columns.push((name, value.of));
         }
         Ok(Outcome::Row { columns, row })

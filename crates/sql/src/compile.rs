@@ -6,9 +6,13 @@ use crate::decimal::{DIGITS_MAX, Decimal};
 use crate::error::{Result, refuse};
 use crate::expr::{Arithmetic, Clock, Comparison, Expr, Kind};
 use crate::functions;
+use crate::limits::{EXPRESSION_SIZE_MAX, check_type};
 use crate::types::{Type, decimal};
 use crate::value::Value;
 use std::collections::BTreeMap;
+
+/// The limit on the different types in the list of an `IN`. Each adds a level of nesting.
+const IN_TYPES_MAX: usize = 50;
 
 /// The part that a column has in its source.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -50,11 +54,13 @@ pub(crate) struct Compiler<'a> {
     /// Functions that make rows may stand here.
     pub(crate) makes_rows: bool,
     locals: Vec<(String, Type)>,
+    /// The operators compiled so far.
+    size: usize,
 }
 
 impl<'a> Compiler<'a> {
     pub(crate) fn new(columns: &'a [Column], types: &'a OwnTypes, clock: Clock) -> Compiler<'a> {
-        Compiler { columns, types, calls: None, clock, makes_rows: false, locals: Vec::new() }
+        Compiler { columns, types, calls: None, clock, makes_rows: false, locals: Vec::new(), size: 0 }
     }
 
     /// A condition.
@@ -96,13 +102,37 @@ impl<'a> Compiler<'a> {
     }
 
     pub(crate) fn compile(&mut self, written: &Expression) -> Result<Expr> {
-        if let Some(calls) = self.calls.take() {
-            let taken = calls.take(self, written);
-            self.calls = Some(calls);
-            if let Some(taken) = taken? {
-                return Ok(taken);
-            }
+        self.grow(written.at, 1)?;
+        // Chains of operators recurse deepest, so they avoid the large stack frame of `compile_other`.
+        let compiled = match (self.compile_special_call(written)?, &written.kind) {
+            (Some(call), _) => Ok(call),
+            (None, Written::Binary(operator, a, b)) => self.binary(written.at, *operator, a, b),
+            (None, _) => self.compile_other(written),
+        }?;
+        if compiled.as_column().is_none() {
+            check_type(written.at, &compiled.of)?;
         }
+        Ok(compiled)
+    }
+
+    /// Counts operators. `BETWEEN`, `IN` and `CASE` repeat their operand, so the text does not bound their number.
+    fn grow(&mut self, at: usize, operators: usize) -> Result<()> {
+        self.size += operators;
+        if self.size > EXPRESSION_SIZE_MAX {
+            return refuse(at, format!("this expression is too large; the limit is {EXPRESSION_SIZE_MAX} operators"));
+        }
+        Ok(())
+    }
+
+    /// Returns `None` unless [`Calls`] handles the expression.
+    fn compile_special_call(&mut self, written: &Expression) -> Result<Option<Expr>> {
+        let Some(calls) = self.calls.take() else { return Ok(None) };
+        let taken = calls.take(self, written);
+        self.calls = Some(calls);
+        taken
+    }
+
+    fn compile_other(&mut self, written: &Expression) -> Result<Expr> {
         if let Some(literal) = literal(written) {
             return Ok(literal);
         }
@@ -122,7 +152,6 @@ impl<'a> Compiler<'a> {
                 (Kind::Negate(Box::new(a)), of)
             }
             Written::Not(a) => (Kind::Not(Box::new(self.condition(a)?)), Type::Boolean),
-            Written::Binary(operator, a, b) => return self.binary(at, *operator, a, b),
             Written::Between { value, low, high } => {
                 let low = self.compare(at, Comparison::GreaterOrEqual, value, low)?;
                 let high = self.compare(at, Comparison::LessOrEqual, value, high)?;
@@ -291,7 +320,8 @@ impl<'a> Compiler<'a> {
         if let [Expression { kind: Written::Known(values, of), at }] = list {
             return among(*at, found, values, of);
         }
-        let (mut same, mut others) = (Vec::new(), Vec::new());
+        // The items, grouped by the type in which they are compared.
+        let mut groups = vec![(found.of.clone(), Vec::new())];
         for item in list.iter().filter(|item| !matches!(item.kind, Written::Null)) {
             let other = match &item.kind {
                 Written::Text(text) => self.beside(item.at, &found, text)?,
@@ -302,20 +332,23 @@ impl<'a> Compiler<'a> {
                 true => Expr { kind: Kind::Cast(Box::new(other)), of: Type::String },
                 false => other,
             };
-            match in_one_type(found.clone(), other) {
-                Ok((one, other)) if one == found => same.push(other),
-                Ok((one, other)) => others.push((one, other)),
-                Err((one, other)) => return refuse(item.at, format!("this is {other} and has to be {one}")),
+            let Some(common) = compared_as(&found.of, &other.of) else {
+                return refuse(item.at, format!("this is {} and has to be {}", other.of, found.of));
+            };
+            let other = cast_to(other, &common);
+            match groups.iter().position(|(of, _)| *of == common) {
+                Some(known) => groups[known].1.push(other),
+                None if groups.len() < IN_TYPES_MAX => groups.push((common, vec![other])),
+                None => {
+                    return refuse(item.at, format!("this list has more than {IN_TYPES_MAX} types; CAST its items"));
+                }
             }
         }
-        let mut test = Expr { kind: Kind::In(Box::new(found), same), of: Type::Boolean };
-        for (one, other) in others {
-            let equal = Kind::Compare(Comparison::Equal, Box::new(one), Box::new(other));
-            test = Expr {
-                kind: Kind::Or(Box::new(test), Box::new(Expr { kind: equal, of: Type::Boolean })),
-                of: Type::Boolean,
-            };
-        }
+        self.grow(value.at, found.size() * (groups.len() - 1))?;
+        let boolean = |kind| Expr { kind, of: Type::Boolean };
+        let tests =
+            groups.into_iter().map(|(of, items)| boolean(Kind::In(Box::new(cast_to(found.clone(), &of)), items)));
+        let test = tests.reduce(|a, b| boolean(Kind::Or(Box::new(a), Box::new(b)))).expect("there is a first group");
         Ok((test.kind, Type::Boolean))
     }
 
@@ -474,13 +507,17 @@ pub(crate) fn cast_to(value: Expr, to: &Type) -> Expr {
     if value.of == *to { value } else { Expr { kind: Kind::Cast(Box::new(value)), of: to.clone() } }
 }
 
-/// Both in the type that holds the values of both, or their types.
-fn in_one_type(a: Expr, b: Expr) -> std::result::Result<(Expr, Expr), (Type, Type)> {
-    let common = match (&a.of, &b.of) {
+/// Returns the type in which values of two types are compared.
+fn compared_as(a: &Type, b: &Type) -> Option<Type> {
+    match (a, b) {
         (Type::Date, Type::Timestamp) | (Type::Timestamp, Type::Date) => Some(Type::Timestamp),
         (a, b) => a.common(b),
-    };
-    match common {
+    }
+}
+
+/// Both in the type that holds the values of both, or their types.
+fn in_one_type(a: Expr, b: Expr) -> std::result::Result<(Expr, Expr), (Type, Type)> {
+    match compared_as(&a.of, &b.of) {
         Some(common) => Ok((cast_to(a, &common), cast_to(b, &common))),
         None => Err((a.of, b.of)),
     }

@@ -2,7 +2,9 @@
 
 use crate::cast::cast;
 use crate::decimal::Decimal;
+use crate::error::{Result, refuse};
 use crate::functions::Function;
+use crate::limits::{Budget, VALUE_BYTES_MAX, size};
 use crate::types::Type;
 use crate::value::Value;
 use std::borrow::Cow;
@@ -14,6 +16,7 @@ use std::sync::Arc;
 pub(crate) struct Scope<'a> {
     pub(crate) row: &'a [Value],
     pub(crate) locals: &'a [Value],
+    pub(crate) budget: &'a Budget,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -175,14 +178,33 @@ impl Expr {
         }
     }
 
-    /// The value for a row, `NULL` where it cannot be worked out.
+    /// Returns the value for a row, or `NULL` if it cannot be computed or exceeds the [`Budget`].
     pub(crate) fn value(&self, row: &[Value]) -> Value {
-        self.eval(Scope { row, locals: &[] }).into_owned()
+        self.within_budget(row).unwrap_or_default()
     }
 
-    /// If the expression is true for a row.
+    /// Returns the value of an expression that reads no column. `at` is the position for the error.
+    pub(crate) fn constant(&self, at: usize) -> Result<Value> {
+        let too_large = || refuse(at, format!("this value is too large; the limit is {} MiB", VALUE_BYTES_MAX >> 20));
+        self.within_budget(&[]).map_or_else(too_large, Ok)
+    }
+
+    fn within_budget(&self, row: &[Value]) -> Option<Value> {
+        let budget = Budget::default();
+        let value = self.eval(Scope { row, locals: &[], budget: &budget }).into_owned();
+        (!budget.is_exceeded()).then_some(value)
+    }
+
+    /// Returns whether the expression is true for a row.
     pub(crate) fn is_true(&self, row: &[Value]) -> bool {
-        self.eval(Scope { row, locals: &[] }).is_true()
+        self.value(row).is_true()
+    }
+
+    /// Returns the number of operators.
+    pub(crate) fn size(&self) -> usize {
+        let mut size = 1;
+        self.each_part(&mut |part| size += part.size());
+        size
     }
 
     /// Calls `look` with each column that is used.
@@ -237,7 +259,6 @@ impl Expr {
                 Value::Decimal(number) => Value::decimal(Decimal { unscaled: -number.unscaled, scale: number.scale }),
                 _ => Value::Null,
             },
-            Kind::Concat(a, b) => concat(&a.eval(scope), &b.eval(scope)),
             Kind::In(value, list) => {
                 let value = value.eval(scope);
                 Value::Boolean(list.iter().any(|item| compare(Comparison::Equal, &value, &item.eval(scope))))
@@ -254,7 +275,6 @@ impl Expr {
                 let found = whens.iter().find(|(when, _)| when.eval(scope).is_true()).map(|(_, then)| then);
                 return found.or(otherwise.as_deref()).map_or(Cow::Owned(Value::Null), |result| result.eval(scope));
             }
-            Kind::Cast(a) => cast(&a.eval(scope), &a.of, &self.of).unwrap_or_default(),
             Kind::Field(a, at) => match a.eval(scope) {
                 Cow::Borrowed(Value::Struct(fields)) => {
                     return fields.get(*at).map_or(Cow::Owned(Value::Null), Cow::Borrowed);
@@ -262,13 +282,21 @@ impl Expr {
                 Cow::Owned(Value::Struct(fields)) => fields.get(*at).cloned().unwrap_or_default(),
                 _ => Value::Null,
             },
-            _ => self.make(scope),
+            _ => scope.budget.create(&self.of, || self.make(scope)),
         })
     }
 
     /// The value of expressions that always make a new one.
     fn make(&self, scope: Scope<'_>) -> Value {
         match &self.kind {
+            Kind::Concat(a, b) => concat(&a.eval(scope), &b.eval(scope)),
+            Kind::Cast(a) => match a.eval(scope) {
+                // A cast can add fields to every struct of an array.
+                value if scope.budget.allows(size(&value, &self.of, VALUE_BYTES_MAX)) => {
+                    cast(&value, &a.of, &self.of).unwrap_or_default()
+                }
+                _ => Value::Null,
+            },
             Kind::Item(array, index) => match (&*array.eval(scope), index.eval(scope).as_i64()) {
                 (Value::Array(items), Some(index)) => {
                     let at = if index < 0 { items.len() as i64 + index } else { index - 1 };
@@ -290,7 +318,8 @@ impl Expr {
             ),
             Kind::Call(function, arguments) => {
                 let arguments = all(arguments, scope);
-                if !function.takes_null && arguments.iter().any(Value::is_null) {
+                let has_null = !function.takes_null && arguments.iter().any(Value::is_null);
+                if has_null || !scope.budget.allows((function.result_bytes)(&arguments)) {
                     return Value::Null;
                 }
                 (function.run)(&arguments, &self.of).unwrap_or_default()

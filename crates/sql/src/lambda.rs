@@ -8,7 +8,7 @@ pub(crate) fn walk(walk: Walk, values: &[Value], lambdas: &[Expr], scope: Scope<
     let call = |lambda: &Expr, parameters: &[&Value]| -> Value {
         let mut locals = scope.locals.to_vec();
         locals.extend(parameters.iter().map(|value| (*value).clone()));
-        lambda.eval(Scope { row: scope.row, locals: &locals }).into_owned()
+        scope.budget.create(&lambda.of, || lambda.eval(Scope { locals: &locals, ..scope }).into_owned())
     };
     let [first, ..] = lambdas else { return Value::Null };
     match (walk, values) {
@@ -26,11 +26,11 @@ pub(crate) fn walk(walk: Walk, values: &[Value], lambdas: &[Expr], scope: Scope<
         }
         (Walk::Reduce, [Value::Null, start]) => start.clone(),
         (Walk::Reduce, [Value::Array(items), start]) => {
-            items.iter().fold(start.clone(), |so_far, item| call(first, &[&so_far, item]))
+            items.iter().fold(start.clone(), |so_far, item| scope.budget.temporarily(|| call(first, &[&so_far, item])))
         }
-        (Walk::Reduce, [Value::Map(pairs), start]) => {
-            pairs.iter().fold(start.clone(), |so_far, (key, value)| call(first, &[&so_far, key, value]))
-        }
+        (Walk::Reduce, [Value::Map(pairs), start]) => pairs.iter().fold(start.clone(), |so_far, (key, value)| {
+            scope.budget.temporarily(|| call(first, &[&so_far, key, value]))
+        }),
         _ => Value::Null,
     }
 }

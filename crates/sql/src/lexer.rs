@@ -1,6 +1,7 @@
 //! Text into tokens.
 
 use crate::error::{Result, refuse};
+use crate::limits::SUBSTITUTED_BYTES_MAX;
 use std::collections::BTreeMap;
 
 /// The kinds of tokens.
@@ -153,6 +154,9 @@ pub(crate) fn substitute(text: &str, variables: &BTreeMap<String, String>) -> Re
         done.push_str(&text[at..start]);
         done.push_str(value);
         at = end + 1;
+        if done.len() > at + SUBSTITUTED_BYTES_MAX {
+            return refuse(start, format!("variables can add at most {SUBSTITUTED_BYTES_MAX} bytes to a statement"));
+        }
     }
     done.push_str(&text[at..]);
     Ok(done)

@@ -34,6 +34,7 @@ mod infer;
 mod json;
 mod lambda;
 mod lexer;
+mod limits;
 mod local;
 mod needed;
 mod parser;

@@ -471,6 +471,7 @@ pub(crate) fn declared(columns: &[ColumnOf], is_table: bool, types: &OwnTypes) -
     let mut found: Vec<Declared> = Vec::new();
     for ColumnOf { name, of, role } in columns {
         let of = Type::resolve(of, types)?;
+        crate::limits::check_type(name.at, &of)?;
         if found.iter().any(|known| known.name == name.text) {
             return refuse(name.at, format!("the column {} is there twice", name.text));
         }

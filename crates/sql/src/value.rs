@@ -50,14 +50,11 @@ impl Value {
 
     /// A map of these pairs; of equal keys the last one stays.
     pub(crate) fn map(pairs: impl IntoIterator<Item = (Value, Value)>) -> Value {
-        let mut kept: Vec<(Value, Value)> = Vec::new();
-        for (key, value) in pairs {
-            match kept.binary_search_by(|(known, _)| known.cmp(&key)) {
-                Ok(at) => kept[at].1 = value,
-                Err(at) => kept.insert(at, (key, value)),
-            }
-        }
-        Value::Map(kept.into())
+        let mut pairs: Vec<(Value, Value)> = pairs.into_iter().collect();
+        pairs.reverse();
+        pairs.sort_by(|a, b| a.0.cmp(&b.0));
+        pairs.dedup_by(|a, b| a.0 == b.0);
+        Value::Map(pairs.into())
     }
 
     pub(crate) fn is_null(&self) -> bool {

@@ -195,7 +195,7 @@ fn statements_that_are_nested_too_deeply_are_refused() {
     let mut catalog = Catalog::new(|| 0);
     let columns = "(a INT, m MAP<STRING, INT>) WITH (KAFKA_TOPIC = 's', VALUE_FORMAT = 'JSON')";
     catalog.execute(&format!("CREATE STREAM s {columns}")).expect("a stream");
-    let chain = format!("1{}", "+1".repeat(150));
+    let chain = format!("1{}", "+1".repeat(190));
     for (before, part, after) in [
         ("SELECT 1", "+1", ""),
         ("SELECT 1", " IS NULL", ""),

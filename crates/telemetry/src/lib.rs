@@ -9,6 +9,7 @@ mod exported;
 mod logs;
 mod metrics;
 mod otlp;
+mod stderr;
 
 pub use catalog::{CATALOG, MetricKind, MetricRow, markdown};
 pub use exported::{EXPORTED, ExportedRow, Exposition, PushedLabels, PushedMetric};
@@ -18,3 +19,4 @@ pub use metrics::{
     ShareMetrics, TierMetrics, TopicTraffic, TransactionMetrics,
 };
 pub use otlp::{Malformed, Point, read_points};
+pub use stderr::{defer_logs_of_this_thread, flush_logs};

@@ -165,7 +165,7 @@ static LOG: OnceLock<reload::Handle<Targets, Registry>> = OnceLock::new();
 /// Sends the log lines of these levels to standard error. A second call changes the levels only.
 pub fn init_logs(format: LogFormat, levels: &LogLevels) {
     let (filter, handle) = reload::Layer::new(levels.filter());
-    let lines = fmt::layer().with_writer(std::io::stderr);
+    let lines = fmt::layer().with_writer(|| crate::stderr::LogWriter);
     let lines = match format {
         LogFormat::Text => lines.with_ansi(std::io::stderr().is_terminal()).boxed(),
         LogFormat::Json => lines.json().boxed(),

@@ -10,8 +10,10 @@ use crate::session;
 use crate::topics::Topics;
 use authorizer::{Operation, Resource};
 use sql::{Catalog, Outcome, Persistent, Steer};
-use std::collections::BTreeSet;
 use std::sync::Arc;
+
+/// The limit on the stored streams, tables, types and queries of one user, in bytes.
+const USER_BYTES_MAX: usize = 4 << 20;
 
 /// The records that make a change, and its answer once they are written.
 pub(super) struct Decision {
@@ -37,11 +39,7 @@ impl Statements {
     pub(super) async fn decide(&self, kept: &Kept, ask: &Ask, number: i64) -> Result<Decision, Failed> {
         let (client, permissions) = (self.log.client(), ask.permissions.as_ref());
         let mut catalog = kept.catalog.with_settings_of(&ask.session);
-        let mut hidden = BTreeSet::new();
-        if let Some(permissions) = permissions {
-            hidden = permissions.hide_sources(&mut catalog);
-            catalog = catalog.with_schemas(Arc::new(permissions.clone()));
-        }
+        let hidden = permissions.map(|permissions| permissions.restrict(&mut catalog)).unwrap_or_default();
         let statement = catalog.substitute(&ask.statement)?;
         let (before, outcome) = loop {
             let before = catalog.clone();
@@ -78,6 +76,8 @@ impl Statements {
         };
         permissions.map_or(Ok(()), |permissions| authorize(kept, permissions, &decision))?;
         decision.records.extend(ownership(kept, permissions, &decision.records));
+        let next = kept.with(&decision.records)?;
+        permissions.map_or(Ok(()), |permissions| check_quota(kept, &next, permissions))?;
         let topics = Topics { client, registrar: Registrar::Cluster(client), permissions };
         match &outcome {
             Outcome::Declared(source) => topics.prepare_declared(source).await?,
@@ -128,6 +128,17 @@ fn authorize(kept: &Kept, permissions: &Permissions, decision: &Decision) -> Res
         permissions.require(Operation::Alter, Resource::CLUSTER).map_err(denied)?;
     }
     decision.topic_gone.iter().try_for_each(|topic| permissions.require(Operation::Delete, Resource::topic(topic)))
+}
+
+/// Rejects a change that takes its user above [`USER_BYTES_MAX`], unless the user has ALTER on the cluster.
+fn check_quota(before: &Kept, after: &Kept, permissions: &Permissions) -> Result<(), Error> {
+    let principal = &permissions.user.principal;
+    if after.bytes_of(principal) <= before.bytes_of(principal).max(USER_BYTES_MAX) {
+        return Ok(());
+    }
+    permissions.require(Operation::Alter, Resource::CLUSTER).map_err(|error| {
+        Error::Forbidden(format!("your statements would take more than {USER_BYTES_MAX} bytes; drop some ({error})"))
+    })
 }
 
 /// Returns the records that name the owner of new sources and types, and remove the owner of dropped ones.

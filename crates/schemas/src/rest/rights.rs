@@ -54,6 +54,14 @@ impl Needed {
         subjects.iter().map(|subject| Needed::on_name(operation, subject)).collect()
     }
 
+    /// Returns the permissions to read the schema with `id` and all schemas that it references.
+    #[must_use]
+    pub fn on_resolved_schema(state: &State, id: i32) -> Vec<Needed> {
+        let referenced = state.by_id(id, None).into_iter().flat_map(|version| state.referenced_subjects(version));
+        let referenced = referenced.map(|subject| Needed::on_name(Operation::Describe, &subject));
+        Needed::on_any(&state.subjects_with(id, None)).into_iter().chain(referenced).collect()
+    }
+
     /// Returns the permission to read a schema that `subjects` share, or `None` if no subject has it.
     #[must_use]
     pub fn on_any(subjects: &BTreeSet<String>) -> Option<Needed> {

@@ -1,4 +1,4 @@
-//! Requests of the node's own that wait for the controller's answer. The heartbeat thread polls them at each of its
+//! The node's pending requests to the controller. The heartbeat thread polls them at each of its
 //! ticks, so that they need no thread and no event loop, and a simulated node has them too.
 //!
 //! They hold the node, so it must not hold them: else a node that has ended would keep its log dirs.

@@ -28,6 +28,8 @@ const COLD_READERS: usize = 2;
 const TICK: Duration = Duration::from_millis(100);
 /// The same, while the node waits for its controller.
 pub(super) const SHORT_TICK: Duration = Duration::from_millis(10);
+/// The name of the event loop for controller listeners.
+const CONTROLLER_LOOP: &str = "controller-loop";
 /// How often key and certificate files are checked for changes.
 const CREDENTIALS_INTERVAL: Duration = Duration::from_secs(5);
 
@@ -44,7 +46,7 @@ impl Node {
         self.trigger = Some(trigger);
         let sockets = config.listeners.iter().zip(sockets);
         let (for_controllers, for_clients) = sockets.partition(|(listener, _)| listener.is_controller);
-        self.start_loops("controller-loop", 1, for_controllers, &shutdown)?.accept()?;
+        self.start_loops(CONTROLLER_LOOP, 1, for_controllers, &shutdown)?.accept()?;
         let mut listeners = self.start_loops("loop", client_loops, for_clients, &shutdown)?;
         if self.broker.has_begun() {
             listeners.accept()?;
@@ -55,7 +57,7 @@ impl Node {
     /// Starts `count` event loops that share the connections of `sockets`, or none if there is no socket.
     fn start_loops(
         &mut self,
-        name: &str,
+        name: &'static str,
         count: usize,
         sockets: Vec<(&config::Listener, net::Listener)>,
         shutdown: &Shutdown,
@@ -70,7 +72,12 @@ impl Node {
         }
         for (at, shares) in loops.into_iter().enumerate().filter(|(_, shares)| !shares.is_empty()) {
             let (acceptors, shutdown) = (std::mem::take(&mut acceptors), shutdown.clone());
-            let body = move |broker: &Arc<Broker>| run_loop(broker, shares, acceptors, &shutdown);
+            let body = move |broker: &Arc<Broker>| {
+                if name == CONTROLLER_LOOP {
+                    telemetry::defer_logs_of_this_thread();
+                }
+                run_loop(broker, shares, acceptors, &shutdown);
+            };
             self.loops.push(self.spawn_vital(format!("{name}-{at}"), body).map_err(StartError::Threads)?);
         }
         Ok(pending)
@@ -224,6 +231,7 @@ impl Node {
         let mut heartbeat = Heartbeat::new(Arc::clone(&broker), registration, listeners);
         let body = self.each_tick(move |_| {
             let _vital = broker.halt.on_panic("the heartbeat thread");
+            telemetry::defer_logs_of_this_thread();
             heartbeat.tick(broker.clock.monotonic());
             if broker.stage.load(Ordering::Acquire) == stage::SERVING { TICK } else { SHORT_TICK }
         });

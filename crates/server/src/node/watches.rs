@@ -16,7 +16,7 @@ const VERSION_BITS: u128 = 0xf << 76;
 /// Version 8 is free for any use. The random ids of Apache Kafka have version 4.
 const VERSION_8: u128 = 8 << 76;
 
-/// A new incarnation id. Its UUID version tells the controller that this broker listens before it is unfenced.
+/// Returns a new incarnation ID, whose UUID version signals that this broker listens before it is unfenced.
 /// A broker of Apache Kafka opens its listener only after the controller has unfenced it.
 pub(super) fn incarnation(rng: &mut SeededRng) -> Uuid {
     Uuid(Uuid::random(rng).0 & !VERSION_BITS | VERSION_8)

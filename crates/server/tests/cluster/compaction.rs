@@ -71,7 +71,7 @@ async fn i15_a_compacted_topic_keeps_the_last_record_of_each_key_and_its_size() 
     assert_eq!(folded(&client, "t").await, expected);
 }
 
-/// The cleaner used to wait for a sync that only `durability=fsync` makes.
+/// The cleaner used to wait for a sync, which happens only with `durability=fsync`.
 #[tokio::test]
 async fn a_topic_with_page_cache_durability_is_compacted() {
     let configs = [

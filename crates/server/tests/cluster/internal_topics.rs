@@ -32,6 +32,7 @@ async fn admin_changes_that_would_break_an_internal_topic_are_rejected() {
         code(set_config(&client, &ConfigResource::Topic(topic.to_owned()), name, value).await)
     };
     let invalid = Some(ErrorCode::InvalidConfig);
+    assert_eq!(code(create(&client, "__remote.log_metadata", &[]).await), Some(ErrorCode::InvalidTopicException));
     for topic in COMPACTED {
         assert_eq!(code(create(&client, topic, &[("cleanup.policy", "delete")]).await), invalid, "{topic}");
         create(&client, topic, &[]).await.expect("required configs are added");
@@ -48,7 +49,15 @@ async fn admin_changes_that_would_break_an_internal_topic_are_rejected() {
     }
     for topic in COMPACTED.into_iter().chain(RETAINED) {
         assert_eq!(code(admin.create_partitions(topic, 7, false).await), Some(ErrorCode::InvalidPartitions), "{topic}");
-        assert_eq!(set(topic, "durability", Some("pagecache")).await, invalid, "{topic}");
+        for (name, value) in [
+            ("durability", "pagecache"),
+            ("max.message.bytes", "1"),
+            ("delete.retention.ms", "0"),
+            ("unclean.leader.election.enable", "true"),
+            ("confluent.value.schema.validation", "true"),
+        ] {
+            assert_eq!(set(topic, name, Some(value)).await, invalid, "{topic} {name}");
+        }
         assert_eq!(set(topic, "segment.ms", Some("3600000")).await, None, "{topic}");
         // Deleting the topic of a service resets that service.
         let expected = topic.starts_with("__").then_some(ErrorCode::InvalidRequest);

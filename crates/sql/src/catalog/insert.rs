@@ -5,6 +5,7 @@ use crate::ast::{Expression, Kind as Written, Name, Role};
 use crate::compile::Compiler;
 use crate::error::{Result, refuse};
 use crate::formats::Layout;
+use crate::limits::{VALUE_BYTES_MAX, size};
 use crate::source::{PSEUDO, Source};
 use crate::types::Type;
 use crate::value::Value;
@@ -62,14 +63,15 @@ impl Catalog {
         let mut compiler = Compiler::new(&[], &self.types, self.clock);
         let value = match compiler.compile(written) {
             Ok(found) if found.of != Type::String && crate::cast::is_castable(&found.of, to) => {
-                let made = found.value(&[]);
-                let cast = crate::cast::cast(&made, &found.of, to);
+                let made = found.constant(written.at)?;
+                let fits = size(&made, to, VALUE_BYTES_MAX) <= VALUE_BYTES_MAX;
+                let cast = fits.then(|| crate::cast::cast(&made, &found.of, to)).flatten();
                 match cast {
                     Some(cast) => cast,
                     None => return refuse(written.at, format!("this has no place in {to}")),
                 }
             }
-            _ => compiler.of_type(written, to)?.value(&[]),
+            _ => compiler.of_type(written, to)?.constant(written.at)?,
         };
         Ok(value)
     }

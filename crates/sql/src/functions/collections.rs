@@ -3,6 +3,7 @@
 use super::{Function, i64_at, str_at};
 use crate::types::Type;
 use crate::value::Value;
+use std::collections::BTreeSet;
 
 pub(super) const ALL: &[Function] = &[
     Function::new("AS_VALUE", "T -> T", "a key column's value, to keep it in the value, too", |a, _| {
@@ -36,12 +37,12 @@ pub(super) const ALL: &[Function] = &[
         "ARRAY<T>, ARRAY<T> -> ARRAY<T>",
         "each item that the other does not have",
         |a, _| {
-            let other = items(&a[1])?;
+            let other: BTreeSet<&Value> = items(&a[1])?.iter().collect();
             Some(distinct(items(&a[0])?.iter().filter(|item| !other.contains(item))))
         },
     ),
     Function::new("ARRAY_INTERSECT", "ARRAY<T>, ARRAY<T> -> ARRAY<T>", "each item that both have", |a, _| {
-        let other = items(&a[1])?;
+        let other: BTreeSet<&Value> = items(&a[1])?.iter().collect();
         Some(distinct(items(&a[0])?.iter().filter(|item| other.contains(item))))
     }),
     Function::new("ARRAY_UNION", "ARRAY<T>, ARRAY<T> -> ARRAY<T>", "each item that one of both has", |a, _| {
@@ -121,6 +122,7 @@ pub(super) const ALL: &[Function] = &[
         "a row for each choice of items, with NULL for the others",
         cube,
     )
+    .growing(cube_bytes)
     .rows(),
 ];
 
@@ -139,13 +141,8 @@ fn pairs(value: &Value) -> Option<&[(Value, Value)]> {
 }
 
 fn distinct<'a>(items: impl Iterator<Item = &'a Value>) -> Value {
-    let mut known = Vec::new();
-    for item in items {
-        if !known.contains(item) {
-            known.push(item.clone());
-        }
-    }
-    known.into()
+    let mut seen = BTreeSet::new();
+    items.filter(|item| seen.insert(*item)).cloned().collect::<Vec<_>>().into()
 }
 
 fn series(arguments: &[Value], of: &Type) -> Option<Value> {
@@ -157,17 +154,24 @@ fn series(arguments: &[Value], of: &Type) -> Option<Value> {
     } else {
         -1
     };
-    if step == 0 || (to - from).signum() == -step.signum() || (to.checked_sub(from)? / step) > 1_000_000 {
+    let distance = to.checked_sub(from)?;
+    if distance.signum() == -step.signum() || distance.checked_div(step)? > 1_000_000 {
         return None;
     }
     let is_int = *of == Type::array(Type::Int);
-    let numbers = (0..=(to - from) / step).map(|at| from + at * step);
+    let numbers = (0..=distance / step).map(|at| from + at * step);
     Some(
         numbers
             .map(|number| if is_int { Value::Int(number as i32) } else { Value::BigInt(number) })
             .collect::<Vec<_>>()
             .into(),
     )
+}
+
+fn cube_bytes(arguments: &[Value]) -> usize {
+    let items = items(&arguments[0]).unwrap_or_default();
+    let choices = items.iter().filter(|item| !item.is_null()).count();
+    size_of_val(items) << choices.min(13)
 }
 
 /// All ways to leave out some items; an item that is `NULL` is not left out again.

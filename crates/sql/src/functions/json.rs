@@ -1,6 +1,6 @@
 //! Functions on texts that hold JSON.
 
-use super::{Function, str_at};
+use super::{Function, str_at, total_len};
 use crate::json::{Reader, Times, compact, write, write_text};
 use crate::types::Type;
 use crate::value::Value;
@@ -47,7 +47,8 @@ pub(super) const ALL: &[Function] = &[
             Some(Value::map(fields(str_at(a, 0))?.into_iter().filter_map(pair)))
         },
     ),
-    Function::new("JSON_CONCAT", "STRING, STRING.. -> STRING", "arrays or objects in one", |a, _| concat(a)),
+    Function::new("JSON_CONCAT", "STRING, STRING.. -> STRING", "arrays or objects in one", |a, _| concat(a))
+        .growing(total_len),
 ];
 
 /// A value as text: without its quotes where it is one.

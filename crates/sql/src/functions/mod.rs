@@ -24,6 +24,8 @@ pub(crate) struct Function {
     pub(crate) makes_rows: bool,
     /// Takes the arguments and the type of the result. `None` is `NULL`.
     pub(crate) run: fn(&[Value], &Type) -> Option<Value>,
+    /// Estimates the size of the result before it is allocated. 0 if it is at most a small multiple of one argument.
+    pub(crate) result_bytes: fn(&[Value]) -> usize,
 }
 
 impl Function {
@@ -33,7 +35,11 @@ impl Function {
         what: &'static str,
         run: fn(&[Value], &Type) -> Option<Value>,
     ) -> Function {
-        Function { name, forms, what, takes_null: false, makes_rows: false, run }
+        Function { name, forms, what, takes_null: false, makes_rows: false, run, result_bytes: |_| 0 }
+    }
+
+    const fn growing(self, result_bytes: fn(&[Value]) -> usize) -> Function {
+        Function { result_bytes, ..self }
     }
 
     const fn with_null(self) -> Function {
@@ -110,6 +116,21 @@ impl Function {
 /// The text of an argument.
 fn str_at(arguments: &[Value], at: usize) -> &str {
     arguments.get(at).and_then(Value::as_str).unwrap_or_default()
+}
+
+/// Returns the length of a text or of bytes, or the number of items of an array.
+fn len_at(arguments: &[Value], at: usize) -> usize {
+    match arguments.get(at) {
+        Some(Value::Text(text)) => text.len(),
+        Some(Value::Bytes(bytes)) => bytes.len(),
+        Some(Value::Array(items)) => items.len(),
+        _ => 0,
+    }
+}
+
+/// Returns the total length of all arguments.
+fn total_len(arguments: &[Value]) -> usize {
+    (0..arguments.len()).map(|at| len_at(arguments, at)).sum()
 }
 
 /// A whole number, if it is there.

@@ -1,6 +1,6 @@
 //! Functions on texts and bytes.
 
-use super::{Function, i64_at, str_at};
+use super::{Function, i64_at, len_at, str_at, total_len};
 use crate::cast::text_of;
 use crate::encoding::{base64, hex, md5, read_base64, read_hex};
 use crate::types::Type;
@@ -24,6 +24,7 @@ pub(super) const ALL: &[Function] = &[
         "all in one; NULL counts as nothing",
         |a, _| join(a, &Value::Null),
     )
+    .growing(total_len)
     .with_null(),
     Function::new(
         "CONCAT_WS",
@@ -31,6 +32,7 @@ pub(super) const ALL: &[Function] = &[
         "all in one, with the first between them",
         |a, _| if a[0].is_null() { None } else { join(&a[1..], &a[0]) },
     )
+    .growing(|a| total_len(&a[1..]) + len_at(a, 0) * a.len())
     .with_null(),
     Function::new(
         "SUBSTRING",
@@ -43,7 +45,8 @@ pub(super) const ALL: &[Function] = &[
         "STRING, STRING -> ARRAY<STRING>; BYTES, BYTES -> ARRAY<BYTES>",
         "the parts at a delimiter",
         split,
-    ),
+    )
+    .growing(|a| if len_at(a, 1) == 0 { len_at(a, 0) * size_of::<Value>() } else { 0 }),
     Function::new(
         "SPLIT_TO_MAP",
         "STRING, STRING, STRING -> MAP<STRING, STRING>",
@@ -52,7 +55,8 @@ pub(super) const ALL: &[Function] = &[
     ),
     Function::new("REPLACE", "STRING, STRING, STRING -> STRING", "with another text for each place of one", |a, _| {
         Some(str_at(a, 0).replace(str_at(a, 1), str_at(a, 2)).into())
-    }),
+    })
+    .growing(|a| str_at(a, 0).matches(str_at(a, 1)).count().saturating_mul(len_at(a, 2))),
     Function::new(
         "INSTR",
         "STRING, STRING, INT?, INT? -> INT",
@@ -64,13 +68,15 @@ pub(super) const ALL: &[Function] = &[
         "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES",
         "filled up on the left",
         |a, _| pad(a, true),
-    ),
+    )
+    .growing(padded_len),
     Function::new(
         "RPAD",
         "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES",
         "filled up on the right",
         |a, _| pad(a, false),
-    ),
+    )
+    .growing(padded_len),
     Function::new("CHR", "INT -> STRING; STRING -> STRING", "the character of a number or of \\u0041", chr),
     Function::new(
         "FIELD",
@@ -129,7 +135,8 @@ pub(super) const ALL: &[Function] = &[
         "STRING, STRING, STRING -> STRING",
         "with another text for all that a pattern finds",
         |a, _| with_regex(str_at(a, 1), |regex| Some(regex.replace_all(str_at(a, 0), str_at(a, 2)).as_ref().into())),
-    ),
+    )
+    .growing(replaced_len),
     Function::new(
         "REGEXP_SPLIT_TO_ARRAY",
         "STRING, STRING -> ARRAY<STRING>",
@@ -175,6 +182,7 @@ pub(super) const ALL: &[Function] = &[
             Some(items.iter().map(|item| text_of(item, &Type::Null)).collect::<Vec<_>>().join(between).into())
         },
     )
+    .growing(|a| len_at(a, 0).saturating_mul(len_at(a, 1)))
     .with_null(),
 ];
 
@@ -288,6 +296,18 @@ fn instr(arguments: &[Value], _: &Type) -> Option<Value> {
     Some(Value::Int(at.map_or(0, |at| at as i32 + 1)))
 }
 
+fn padded_len(arguments: &[Value]) -> usize {
+    i64_at(arguments, 1).and_then(|wanted| usize::try_from(wanted).ok()).unwrap_or(0)
+}
+
+/// Returns an upper bound on what `REGEXP_REPLACE` inserts. Each group reference can repeat its whole match.
+fn replaced_len(arguments: &[Value]) -> usize {
+    let (text, replacement) = (str_at(arguments, 0), str_at(arguments, 2));
+    let matches = with_regex(str_at(arguments, 1), |regex| Some(regex.find_iter(text).count())).unwrap_or(0);
+    let references = if matches == 0 { 0 } else { replacement.matches('$').count() };
+    matches.saturating_mul(replacement.len()).saturating_add(references.saturating_mul(text.len()))
+}
+
 fn pad(arguments: &[Value], is_left: bool) -> Option<Value> {
     let wanted = usize::try_from(i64_at(arguments, 1)?).ok()?;
     fn filled<T: Copy>(items: &[T], wanted: usize, with: &[T], is_left: bool) -> Option<Vec<T>> {
@@ -342,7 +362,7 @@ fn mask_part(arguments: &[Value], is_masked: impl Fn(usize, usize, usize) -> boo
 }
 
 /// The last pattern is kept, since it is nearly always the same.
-fn with_regex(pattern: &str, then: impl FnOnce(&Regex) -> Option<Value>) -> Option<Value> {
+fn with_regex<T>(pattern: &str, then: impl FnOnce(&Regex) -> Option<T>) -> Option<T> {
     thread_local! {
         static LAST: RefCell<Option<Regex>> = const { RefCell::new(None) };
     }

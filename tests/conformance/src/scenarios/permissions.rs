@@ -126,6 +126,16 @@ pub(super) fn of_schemas(scene: &Scene<'_>) -> Result<(), Fault> {
     ] {
         node.expect(status, (user, HOME), &format!("{method} {}/{path}", node.registry), &body)?;
     }
+    // SQL must not reveal a schema either: not by its ID, and not through a reference.
+    let record = r#"{"type":"record","name":"Ride","fields":[{"name":"secret","type":"Secret"}]}"#;
+    let register = format!("POST {}/subjects/rides-Ride/versions", node.registry);
+    node.admin("acl allow alice describe --topic rides-Ride")?;
+    node.expect(200, (ADMIN, HOME), &register, &json!({ "schema": record, "references": reference }))?;
+    for id in [1, 3] {
+        let options = format!("KAFKA_TOPIC='rides', VALUE_FORMAT='AVRO', VALUE_SCHEMA_ID={id}");
+        let response = node.sql(400, ALICE, &format!("CREATE STREAM s WITH ({options});"))?;
+        ensure(response.contains("not authorized"), || format!("schema {id}: {response}"))?;
+    }
     node.stop_and_audit(&[&["User:alice", "SchemaRegistry", "DELETE", "TOPIC:fares"]])
 }
 
@@ -154,6 +164,11 @@ pub(super) fn of_queries(scene: &Scene<'_>) -> Result<(), Fault> {
     ] {
         node.sql(status, user, &statement)?;
     }
+    // A user's statements have a quota, and large types do not keep others from creating queries.
+    let large = |n: usize| format!("CREATE TYPE t{n} AS STRUCT<{} INT>;", "f".repeat(100_000));
+    (0..41).try_for_each(|n| node.sql(200, ALICE, &large(n)).map(drop))?;
+    node.sql(403, ALICE, &large(41))?;
+    node.sql(200, ADMIN, &copy("fares", "second"))?;
     let listed = node.sql(200, ALICE, "SHOW QUERIES; SHOW STREAMS;")?;
     ensure(listed.contains("CSAS_MINE") && !listed.contains("HIDDEN"), || format!("alice sees {listed}"))?;
     let records = format!("POST {}/v3/clusters/{}/topics/_thalweg_sql/records", node.proxy, cluster_id(&node)?);

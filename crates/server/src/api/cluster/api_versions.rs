@@ -62,6 +62,7 @@ fn identity(caller: &Caller, session: &mut Session, wanted: &[u8]) -> Result<Unk
     }
     if !wanted.is_empty() {
         caller.check(Operation::ClusterAction, Resource::CLUSTER)?;
+        caller.check(Operation::Alter, Resource::CLUSTER)?;
         let parts = std::str::from_utf8(wanted).ok().and_then(|text| text.split_once(' '));
         let parsed = parts.and_then(|(host, name)| Some((host.parse().ok()?, authorizer::Principal::parse(name)?)));
         let invalid = || Refusal::new(ErrorCode::InvalidRequest, "an identity has the form `HOST TYPE:NAME`");

@@ -15,8 +15,10 @@ use std::sync::Arc;
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: DeleteTopicsRequest<'_>) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
-    // A right that `kafka-acls` cannot give: all topics may go.
-    if caller.is_judged() && !caller.may(Operation::Delete, Resource::CLUSTER) {
+    // DELETE on the cluster covers all topics. The second call records the decision in the audit log.
+    let may_delete_all =
+        caller.may(Operation::Delete, Resource::CLUSTER) && caller.check(Operation::Delete, Resource::CLUSTER).is_ok();
+    if !may_delete_all {
         let image = broker.image();
         let mut is_left = |name: Option<&str>, id| match check(caller, &image, name, id) {
             Ok(()) => true,

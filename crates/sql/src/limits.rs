@@ -1,0 +1,183 @@
+//! Limits on what a statement can make the engine build.
+//!
+//! A short statement can describe a huge type, expression or value, because each of them can contain another one twice.
+
+use crate::error::{Result, refuse};
+use crate::types::Type;
+use crate::value::Value;
+use std::cell::Cell;
+
+/// The limit on the nesting of a type, after named types are resolved.
+const TYPE_DEPTH_MAX: usize = 64;
+/// The limit on the parts of a type plus the bytes of its field names.
+const TYPE_SIZE_MAX: usize = 256 << 10;
+/// The limit on the operators that one expression compiles to.
+pub(crate) const EXPRESSION_SIZE_MAX: usize = 200_000;
+/// The limit on the bytes that variables add to a statement.
+pub(crate) const SUBSTITUTED_BYTES_MAX: usize = 1 << 20;
+/// The limit on the values that one evaluation of an expression holds at a time, in bytes.
+pub(crate) const VALUE_BYTES_MAX: usize = 64 << 20;
+/// The limit on all values that one evaluation creates, in bytes. Bounds the time that nested lambdas take.
+const WORK_MAX: u64 = 4 << 30;
+/// The work that is counted for each value in addition to its size.
+const WORK_PER_VALUE: u64 = 256;
+
+/// Checks the depth and size of a type. `at` is the position for the error.
+pub(crate) fn check_type(at: usize, of: &Type) -> Result<()> {
+    fn visit(of: &Type, depth: usize, left: &mut usize) -> Option<()> {
+        *left = left.checked_sub(1)?;
+        let depth = depth.checked_sub(1)?;
+        match of {
+            Type::Array(item) => visit(item, depth, left),
+            Type::Map(key, value) => visit(key, depth, left).and_then(|()| visit(value, depth, left)),
+            Type::Struct(fields) => fields.iter().try_for_each(|(name, field)| {
+                *left = left.checked_sub(name.len())?;
+                visit(field, depth, left)
+            }),
+            _ => Some(()),
+        }
+    }
+    let mut left = TYPE_SIZE_MAX;
+    if visit(of, TYPE_DEPTH_MAX, &mut left).is_some() {
+        return Ok(());
+    }
+    let limits = format!("{TYPE_DEPTH_MAX} levels of nesting and {} KiB", TYPE_SIZE_MAX >> 10);
+    refuse(at, format!("this type is too large; the limits are {limits}"))
+}
+
+/// The memory and work that one evaluation of an expression has used.
+#[derive(Default)]
+pub(crate) struct Budget {
+    memory: Cell<usize>,
+    work: Cell<u64>,
+}
+
+impl Budget {
+    pub(crate) fn is_exceeded(&self) -> bool {
+        self.work.get() > WORK_MAX
+    }
+
+    /// Returns whether a value of `bytes` can be created. If not, the budget is exceeded from then on.
+    pub(crate) fn allows(&self, bytes: usize) -> bool {
+        if self.memory.get().saturating_add(bytes) > VALUE_BYTES_MAX {
+            self.work.set(u64::MAX);
+        }
+        !self.is_exceeded()
+    }
+
+    /// Creates a value of type `of` and charges it. Returns `NULL` if the budget is exceeded.
+    pub(crate) fn create(&self, of: &Type, create: impl FnOnce() -> Value) -> Value {
+        if self.is_exceeded() {
+            return Value::Null;
+        }
+        let value = self.temporarily(create);
+        let size = size(&value, of, VALUE_BYTES_MAX);
+        self.work.set(self.work.get().saturating_add(size as u64 + WORK_PER_VALUE));
+        if !self.allows(size) {
+            return Value::Null;
+        }
+        self.memory.set(self.memory.get() + size);
+        value
+    }
+
+    /// Runs `work`, and releases the memory that it has charged.
+    pub(crate) fn temporarily<T>(&self, work: impl FnOnce() -> T) -> T {
+        let before = self.memory.get();
+        let done = work();
+        self.memory.set(before);
+        done
+    }
+}
+
+/// Returns the bytes that `value` takes as type `of`, counting shared parts each time and field names once per struct.
+/// Stops counting above `limit`.
+pub(crate) fn size(value: &Value, of: &Type, limit: usize) -> usize {
+    let mut total = 0;
+    let mut add = |bytes: usize, part: &Value, of: &Type| {
+        total += size_of::<Value>() + bytes + size(part, of, limit.saturating_sub(total));
+        total <= limit
+    };
+    let _is_complete = match (value, of) {
+        (Value::Text(text), _) => return text.len(),
+        (Value::Bytes(bytes), _) => return bytes.len(),
+        (Value::Array(items), Type::Array(of)) => items.iter().all(|item| add(0, item, of)),
+        (Value::Map(pairs), Type::Map(keys, values)) => {
+            pairs.iter().all(|(key, value)| add(0, key, keys) && add(0, value, values))
+        }
+        (Value::Struct(values), Type::Struct(fields)) => {
+            let mut fields = fields.iter().enumerate();
+            fields.all(|(at, (name, of))| add(name.len(), values.get(at).unwrap_or(&Value::Null), of))
+        }
+        _ => true,
+    };
+    total
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Catalog, Outcome, Value};
+
+    /// Returns `leaf` wrapped `times` times in `pattern`, where `#` stands for the inner text.
+    fn nested(pattern: &str, leaf: &str, times: usize) -> String {
+        (0..times).fold(leaf.to_owned(), |inner, _| pattern.replace('#', &inner))
+    }
+
+    fn select(expression: &str) -> Result<Value, String> {
+        match Catalog::new(|| 0).execute(&format!("SELECT {expression};")) {
+            Ok(Outcome::Row { mut row, .. }) => Ok(row.remove(0)),
+            Ok(_) => panic!("a SELECT without FROM returns a row"),
+            Err(error) => Err(error.to_string()),
+        }
+    }
+
+    #[test]
+    fn named_types_cannot_grow_without_bound() {
+        for (pattern, accepted) in [("ARRAY<#>", 63), ("STRUCT<a #, b #>", 16)] {
+            let mut catalog = Catalog::new(|| 0);
+            catalog.execute("CREATE TYPE t0 AS INT").expect("a type");
+            let create = |n: usize| format!("CREATE TYPE t{n} AS {}", pattern.replace('#', &format!("t{}", n - 1)));
+            assert_eq!((1..100).take_while(|n| catalog.execute(&create(*n)).is_ok()).count(), accepted);
+            for (_, declaration) in catalog.types() {
+                Catalog::new(|| 0).restore(&declaration).expect("a stored type can be loaded");
+            }
+        }
+    }
+
+    #[test]
+    fn variables_cannot_grow_without_bound() {
+        let mut catalog = Catalog::new(|| 0);
+        catalog.execute("DEFINE v = 'x'").expect("a variable");
+        assert!((0..24).any(|_| catalog.execute("DEFINE v = '${v}${v}'").is_err()));
+    }
+
+    #[test]
+    fn expressions_that_exceed_a_limit_are_rejected() {
+        let (text, many) = ("LPAD('a', 100000, 'a')", "GENERATE_SERIES(1, 100000)");
+        let wide: Vec<String> = (0..2000).map(|n| format!("f{n} INT")).collect();
+        for expression in [
+            nested("CAST((# BETWEEN 'a' AND 'b') AS STRING)", "'a'", 20),
+            nested("LEN(CAST((# IN (1, 1.5)) AS STRING))", "1", 20),
+            nested("TRANSFORM(#, x => STRUCT(a := x, b := x))", "ARRAY[1]", 20),
+            "LPAD('a', 2000000000, 'a')".to_owned(),
+            format!("REPLACE({text}, 'a', {text})"),
+            format!("REGEXP_REPLACE({text}, 'a', {text})"),
+            format!("REGEXP_REPLACE({text}, '.+', REPLACE({text}, 'a', '$0'))"),
+            format!("ARRAY_JOIN({many}, {text})"),
+            format!("COALESCE(REDUCE({many}, 'a', (s, x) => s + s), 'hidden')"),
+            format!("TRANSFORM({many}, x => {many})"),
+            format!("CAST(TRANSFORM({many}, x => STRUCT(f0 := x)) AS ARRAY<STRUCT<{}>>)", wide.join(", ")),
+        ] {
+            let error = select(&expression).map(drop).expect_err(&expression);
+            assert!(error.contains("too large"), "{expression}: {error}");
+        }
+    }
+
+    #[test]
+    fn large_expressions_within_the_limits_are_evaluated() {
+        let decimals: Vec<String> = (0..20_000).map(|n| format!("{n}.0")).collect();
+        assert_eq!(select(&format!("19999 IN ({})", decimals.join(", "))), Ok(Value::Boolean(true)));
+        let many = "GENERATE_SERIES(1, 20000)";
+        assert_eq!(select(&format!("LEN(REDUCE({many}, '', (s, x) => s + 'a'))")), Ok(Value::Int(20_000)));
+        assert_eq!(select(&format!("ARRAY_LENGTH(ARRAY_UNION({many}, {many}))")), Ok(Value::Int(20_000)));
+    }
+}

@@ -1,0 +1,112 @@
+//! Writes log lines to standard error, without blocking the threads that must stay responsive.
+//!
+//! Standard error can be a full pipe or a file on a hung disk. Most threads write their lines directly, so that a crash
+//! loses none. A thread that has called [`defer_logs_of_this_thread`] queues its lines for a writer thread instead.
+
+use std::cell::Cell;
+use std::io::{self, Write};
+use std::sync::{Condvar, Mutex, MutexGuard, Once, PoisonError};
+
+/// The limit on queued lines, in bytes. Further lines are dropped and counted.
+const QUEUE_BYTES_MAX: usize = 1 << 20;
+
+static QUEUE: Mutex<Queue> = Mutex::new(Queue { lines: Vec::new(), dropped: 0 });
+static QUEUED: Condvar = Condvar::new();
+
+thread_local! {
+    static IS_DEFERRED: Cell<bool> = const { Cell::new(false) };
+}
+
+#[derive(Default)]
+struct Queue {
+    lines: Vec<u8>,
+    dropped: u64,
+}
+
+fn queue() -> MutexGuard<'static, Queue> {
+    QUEUE.lock().unwrap_or_else(PoisonError::into_inner)
+}
+
+/// Makes logging on the calling thread non-blocking.
+pub fn defer_logs_of_this_thread() {
+    IS_DEFERRED.set(true);
+}
+
+/// Writes the queued lines. Call it before the process exits.
+pub fn flush_logs() {
+    // There is no other place to report that standard error is broken.
+    let _unreportable = write_queued(&mut io::stderr().lock());
+}
+
+fn write_queued(stderr: &mut impl Write) -> io::Result<()> {
+    let Queue { lines, dropped } = std::mem::take(&mut *queue());
+    stderr.write_all(&lines)?;
+    if dropped > 0 {
+        writeln!(stderr, "{dropped} log lines were dropped because standard error was blocked")?;
+    }
+    Ok(())
+}
+
+fn enqueue(line: &[u8]) {
+    static WRITER: Once = Once::new();
+    WRITER.call_once(|| {
+        // Without this thread, queued lines are written before the next line of any other thread.
+        let _optional = std::thread::Builder::new().name("log-writer".into()).spawn(|| {
+            loop {
+                drop(QUEUED.wait_while(queue(), |queue| queue.lines.is_empty()));
+                flush_logs();
+            }
+        });
+    });
+    let mut queue = queue();
+    if queue.lines.len() + line.len() <= QUEUE_BYTES_MAX {
+        queue.lines.extend_from_slice(line);
+    } else {
+        queue.dropped += 1;
+    }
+    QUEUED.notify_one();
+}
+
+/// The destination of log lines. Each call of `write` receives one complete line.
+pub(crate) struct LogWriter;
+
+impl Write for LogWriter {
+    fn write(&mut self, line: &[u8]) -> io::Result<usize> {
+        if IS_DEFERRED.get() {
+            enqueue(line);
+        } else {
+            let mut stderr = io::stderr().lock();
+            write_queued(&mut stderr)?;
+            stderr.write_all(line)?;
+        }
+        Ok(line.len())
+    }
+
+    fn flush(&mut self) -> io::Result<()> {
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{LogWriter, QUEUE_BYTES_MAX, defer_logs_of_this_thread, write_queued};
+    use std::io::Write;
+
+    #[test]
+    fn a_deferred_thread_logs_while_standard_error_is_blocked() {
+        let _blocked = std::io::stderr().lock();
+        let (done, is_done) = std::sync::mpsc::sync_channel(1);
+        let thread = std::thread::Builder::new().spawn(move || {
+            defer_logs_of_this_thread();
+            for line in [&b"first\n"[..], &vec![b'x'; QUEUE_BYTES_MAX]] {
+                LogWriter.write_all(line).expect("the line is queued or dropped");
+            }
+            done.send(()).expect("the test waits");
+        });
+        thread.expect("a thread");
+        is_done.recv_timeout(std::time::Duration::from_secs(60)).expect("the thread does not block");
+        let mut written = Vec::new();
+        write_queued(&mut written).expect("a vector accepts everything");
+        assert_eq!(written, b"first\n1 log lines were dropped because standard error was blocked\n");
+    }
+}
