@@ -129,7 +129,31 @@ impl Peers for Leader {
     }
 }
 
-fn start(disk: &FaultyMemDisk, leader: &Arc<Leader>, clock: &Arc<ManualClock>) -> SteppedNode {
+/// Voters that grant every vote and do nothing else.
+#[derive(Debug)]
+struct Electors;
+
+impl Peers for Electors {
+    fn ask(&self, _: &Address, request: Outbound, answered: Answered) {
+        if request.key != ApiKey::Vote {
+            return answered(Err(PeerError::Silent));
+        }
+        let vote = VoteRequest::decode(&mut Reader::new(&request.body), request.version).expect("a vote");
+        let leader_epoch = vote.topics[0].partitions[0].replica_epoch;
+        let partition = voted::PartitionData { leader_id: -1, leader_epoch, vote_granted: true, ..Default::default() };
+        let topic = voted::TopicData { partitions: vec![partition], ..Default::default() };
+        let mut writer = Writer::default();
+        let response = voted::VoteResponse { topics: vec![topic], ..Default::default() };
+        response.encode(&mut writer, request.version).expect("a response");
+        answered(Ok(writer.buf.into()));
+    }
+
+    fn watch(&self, _: &Address, _: Gone) -> Watch {
+        Box::new(())
+    }
+}
+
+fn start(disk: &FaultyMemDisk, leader: &Arc<impl Peers + 'static>, clock: &Arc<ManualClock>) -> SteppedNode {
     let mut properties = Properties::default();
     for (name, value) in [
         ("process.roles", "broker,controller"),
@@ -220,4 +244,24 @@ async fn r04_a_voter_knows_the_epochs_of_what_it_got_in_the_place_of_records_tha
     leader.asked.lock().expect("the fetches").clear();
     let mut node = start(&disk, &leader, &clock);
     assert_eq!(follow(&mut node, &leader, &clock, 12), 3, "its last record is of epoch 3");
+}
+
+/// A leader that writes its own records after it has resigned takes them for fetched ones, and applies them twice.
+#[tokio::test]
+async fn a_leader_writes_its_deferred_records_before_it_resigns() {
+    let clock = Arc::new(ManualClock::default());
+    let mut node = start(&formatted(), &Arc::new(Electors), &clock);
+    let is_elected = (0..2_000).any(|_| {
+        clock.advance(10);
+        node.take_quorum_turn();
+        node.quorum().leader.0 == 1
+    });
+    assert!(is_elected);
+    let before = node.quorum().log_end;
+    // The heartbeat thread registers the broker. Only the quorum's thread would write that record.
+    node.housekeep();
+    assert_eq!(node.quorum().log_end, before);
+    node.resign();
+    assert!(node.quorum().log_end > before);
+    assert_eq!(node.failed(), None);
 }
