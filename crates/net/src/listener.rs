@@ -44,7 +44,7 @@ impl Listener {
     /// Binds and listens; port 0 takes a free one.
     ///
     /// # Errors
-    /// Those of bind(2) and listen(2).
+    /// Returns the error of bind(2) and listen(2).
     pub fn bind(address: SocketAddr, options: ListenerOptions) -> io::Result<Listener> {
         let listener = Listener::reserve(address, options)?;
         listener.opener()?.listen()?;
@@ -54,7 +54,7 @@ impl Listener {
     /// Binds without listening. Connections are refused until [`Opener::listen`].
     ///
     /// # Errors
-    /// Those of bind(2).
+    /// Returns the error of bind(2).
     pub fn reserve(address: SocketAddr, options: ListenerOptions) -> io::Result<Listener> {
         let socket = socket2::Socket::new(socket2::Domain::for_address(address), socket2::Type::STREAM, None)?;
         if address.is_ipv6() && address.ip().is_unspecified() {
@@ -74,7 +74,7 @@ impl Listener {
     /// As [`Listener::reserve`] on all addresses of the machine: IPv6 and IPv4, or only IPv4 where there is no IPv6.
     ///
     /// # Errors
-    /// Those of bind(2).
+    /// Returns the error of bind(2).
     pub fn reserve_all(port: u16, options: ListenerOptions) -> io::Result<Listener> {
         let both = SocketAddr::from((Ipv6Addr::UNSPECIFIED, port));
         match Listener::reserve(both, options.clone()) {
@@ -86,7 +86,7 @@ impl Listener {
     /// Returns a handle with which any thread can start listening.
     ///
     /// # Errors
-    /// Those of dup(2).
+    /// Returns the error of dup(2).
     pub fn opener(&self) -> io::Result<Opener> {
         Ok(Opener { socket: self.socket.try_clone()?.into(), backlog: self.options.backlog.max(1) })
     }
@@ -126,7 +126,7 @@ impl Opener {
     /// Starts listening. Connections wait in the backlog until [`Acceptor::run`], which must not be called earlier.
     ///
     /// # Errors
-    /// Those of listen(2): another process may have started to listen on the port since it was reserved.
+    /// Returns the error of listen(2): another process may have started to listen on the port since it was reserved.
     pub fn listen(self) -> io::Result<()> {
         self.socket.listen(self.backlog)
     }

@@ -74,7 +74,7 @@ fn kafka_4_4_0_configs_change_where_kafkas_do() {
     let kafkas: BTreeMap<&str, &str> =
         include_str!("../../testdata/updatable.txt").lines().filter_map(|line| line.split_once(' ')).collect();
     assert_eq!(kafkas.len(), 88);
-    // Their values are refused, and not their change: the node has no such provider, log dir or class.
+    // These configs can change, but the node has no such provider, log dir or class.
     let by_value =
         ["config.providers", "cordoned.log.dirs", "max.connections.per.ip.overrides", "principal.builder.class"];
     for row in

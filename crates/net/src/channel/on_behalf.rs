@@ -1,8 +1,8 @@
 //! Connections that a service in a node's process opens for one of its users.
 //!
 //! If the service only logged in as the user, host ACLs and the audit log would see the node's address. So it first
-//! verifies the user's credentials with a login. It then connects as the node, and tells the broker to authorize the
-//! connection as that user at the user's address. See [`IDENTITY`].
+//! verifies the user's credentials with a login. It then connects as the node, and requests that the broker authorize
+//! the connection as that user at the user's address. See [`IDENTITY`].
 
 use super::{Channel, ChannelError, ChannelOptions};
 use crate::client_security::ClientSecurity;
