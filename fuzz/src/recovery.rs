@@ -1,4 +1,4 @@
-//! Recovery of a log: one of the partitions that Kafka wrote (`crates/storage/tests/golden`), edited, is opened as
+//! Recovery of a log: one of the partitions that Kafka wrote (`crates/storage/partition-log/tests/golden`), edited, is opened as
 //! after a crash or after a clean stop.
 //!
 //! A log that opens can be read to its end, appended to and opened again. Opening it again finds the same end and
@@ -39,7 +39,7 @@ fn partitions() -> &'static [Files] {
 }
 
 fn read(partition: &str) -> Files {
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/storage/tests/golden/data").join(partition);
+    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/storage/partition-log/tests/golden/data").join(partition);
     let entries = std::fs::read_dir(&golden).expect("Kafka's partitions are checked in");
     let mut files = Files::new();
     for entry in entries.map(|entry| entry.expect("a folder can be listed")) {

@@ -2,7 +2,7 @@
 //!
 //! A node is formatted at random feature levels, receives [`REQUESTS`] requests on its broker and controller listeners,
 //! and restarts in between and at the end. No request may stop it, keep it from starting, or break its metrics page.
-//! Requests are generated from `schemas/rpc.txt`, so a new API or field is covered without a change here.
+//! Requests are generated from `wire-protocol/rpc.txt`, so a new API or field is covered without a change here.
 
 mod schema;
 mod values;

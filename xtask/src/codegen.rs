@@ -1,5 +1,5 @@
-//! Writes `crates/protocol/src/messages` from `schemas/`: one readable file a message, the module list and the API
-//! table; and the table of all messages in `crates/codecs`.
+//! Writes `crates/common/protocol/src/messages` from `wire-protocol/`: one readable file a message, the module list and the API
+//! table; and the table of all messages in `crates/testing/codec-table`.
 //!
 //! With `--check` nothing is written; a file that differs from what would be written is an error, so that generated
 //! code can neither be stale nor edited by hand.
@@ -17,8 +17,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 
 /// Where the generated files of the protocol are, from the root.
-const PROTOCOL: &str = "crates/protocol/src";
-const CODECS: &str = "crates/codecs/src/table.rs";
+const PROTOCOL: &str = "crates/common/protocol/src";
+const CODECS: &str = "crates/testing/codec-table/src/table.rs";
 /// Where generated text is formatted before it is compared, from the root.
 const SCRATCH: &str = "target/codegen";
 
@@ -26,9 +26,9 @@ const SCRATCH: &str = "target/codegen";
 pub(crate) fn run(root: &Path, check: bool) -> Result<(), String> {
     let mut messages = Vec::new();
     for file in ["rpc.txt", "metadata.txt", "log.txt"] {
-        let path = root.join("schemas").join(file);
+        let path = root.join("wire-protocol").join(file);
         let text = std::fs::read_to_string(&path).map_err(|error| format!("{}: {error}", path.display()))?;
-        messages.extend(parse::parse(&text).map_err(|why| format!("schemas/{file}: {why}"))?);
+        messages.extend(parse::parse(&text).map_err(|why| format!("wire-protocol/{file}: {why}"))?);
     }
     let protocol = Path::new(PROTOCOL);
     let mut files: BTreeMap<PathBuf, String> = BTreeMap::new();

@@ -88,7 +88,7 @@ fn vectors() -> Vec<Vector> {
         Some((low.parse().ok()?, high.parse().ok()?))
     };
     for file in ["requests", "responses", "metadata", "log"] {
-        for line in read(&format!("crates/protocol/vectors/{file}.txt")).lines() {
+        for line in read(&format!("crates/common/protocol/vectors/{file}.txt")).lines() {
             match line.split_whitespace().collect::<Vec<_>>()[..] {
                 [name, _] => name.clone_into(&mut message),
                 [kind, versions, bytes, _] if bytes != "refused" => vectors.push(Vector {
@@ -153,7 +153,7 @@ fn unbase64(text: &str) -> Vec<u8> {
 }
 
 fn batches(seeds: &mut Seeds) {
-    for line in read("crates/record/testdata/kafka-batches.txt").lines() {
+    for line in read("crates/common/record/testdata/kafka-batches.txt").lines() {
         let Some((_, encoded)) = line.split_once(' ') else { continue };
         let bytes = unbase64(encoded);
         seeds.entry("batch").or_default().push([&[0, 0][..], &bytes].concat());
@@ -209,7 +209,7 @@ fn coordinator(seeds: &mut Seeds, vectors: &[Vector]) {
             }
         }
     }
-    for line in read("crates/group/testdata/kafka-embedded.txt").lines() {
+    for line in read("crates/coordinator/group-coordinator/testdata/kafka-embedded.txt").lines() {
         if let [kind, _, bytes, ..] = line.split_whitespace().collect::<Vec<_>>()[..] {
             let kind = u8::from(kind == "assignment");
             seeds.entry("embedded").or_default().push([&[kind][..], &unhex(bytes)].concat());
@@ -218,7 +218,7 @@ fn coordinator(seeds: &mut Seeds, vectors: &[Vector]) {
 }
 
 fn golden(seeds: &mut Seeds) {
-    let data = root().join("crates/storage/tests/golden/data");
+    let data = root().join("crates/storage/partition-log/tests/golden/data");
     for (choice, partition) in
         ["codecs-0", "compacted-0", "epochs-0", "rolled-0", "trimmed-0", "txn-0"].iter().enumerate()
     {

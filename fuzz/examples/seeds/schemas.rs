@@ -5,7 +5,7 @@ use serde_json::Value;
 
 pub(super) fn add(seeds: &mut Seeds) {
     let rows = |file: &str| -> Vec<Value> {
-        let text = read(&format!("crates/schemas/testdata/{file}.jsonl"));
+        let text = read(&format!("crates/services/schema-formats/testdata/{file}.jsonl"));
         text.lines().map(|line| serde_json::from_str(line).expect("a line is JSON")).collect()
     };
     let text = |json: &Value| json.as_str().map_or_else(|| json.to_string(), str::to_owned);

@@ -49,7 +49,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     seeds.insert("jwt", ["ES256", "RS256"].map(token).into());
     seeds.insert("http", HTTP_REQUESTS.iter().map(|request| request.as_bytes().to_vec()).collect());
     postgres(seeds, (first, last));
-    let scripts = ["queries.sql", "running.sql"].map(|name| read(&format!("crates/sql/testdata/{name}")));
+    let scripts = ["queries.sql", "running.sql"].map(|name| read(&format!("crates/sql/sql-planner/testdata/{name}")));
     let statements = |case: &str| case.lines().filter(|line| line.starts_with(char::is_alphabetic)).collect::<String>();
     let cases = scripts.iter().flat_map(|script| script.split("\n\n")).map(statements);
     seeds.insert("sql", cases.filter(|case| (1..600).contains(&case.len())).map(String::into_bytes).collect());

@@ -1,4 +1,4 @@
-//! Kafka's messages as `schemas/rpc.txt` describes them. `schemas/README.md` has the notation.
+//! Kafka's messages as `wire-protocol/rpc.txt` describes them. `wire-protocol/README.md` has the notation.
 
 use std::collections::BTreeMap;
 use std::ops::RangeInclusive;
@@ -40,7 +40,7 @@ pub(super) struct Message {
 /// All messages, by name.
 pub(super) static MESSAGES: LazyLock<BTreeMap<&str, Message>> = LazyLock::new(|| {
     let lines =
-        include_str!("../../../schemas/rpc.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+        include_str!("../../../wire-protocol/rpc.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
     let (mut lines, mut messages) = (lines.peekable(), BTreeMap::new());
     while let Some(head) = lines.next() {
         let words: Vec<&str> = head.split(' ').collect();

@@ -9,7 +9,7 @@ use std::path::Path;
 
 /// Folders and files whose text is taken, in this order.
 const SOURCES: &[&str] =
-    &["LICENSE", "ARCHITECTURE.md", "docs", "schemas", "crates", "xtask/src", "tests/conformance/src"];
+    &["LICENSE", "ARCHITECTURE.md", "docs", "wire-protocol", "crates", "xtask/src", "tests/conformance/src"];
 /// Of the repository's text, no more than this is repeated.
 const ROUND_BYTES_MAX: usize = 16 << 20;
 

@@ -1,4 +1,4 @@
-//! Reads the notation of `schemas/README.md`.
+//! Reads the notation of `wire-protocol/README.md`.
 
 use super::model::{Field, Kind, Message, Struct, Type, Versions};
 

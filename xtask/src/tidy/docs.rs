@@ -94,14 +94,14 @@ mod tests {
 
     fn findings(path: &str, text: &str) -> Vec<String> {
         let file = |path: &str, text: &str| SourceFile { path: path.to_owned(), text: text.to_owned() };
-        let files = [file(path, text), file("crates/base/src/lib.rs", ""), file("STYLE.md", ""), file("docs/a.md", "")];
-        let there = ["crates/base", "crates/base/src/lib.rs", "STYLE.md", "docs/a.md"];
+        let files = [file(path, text), file("crates/common/types/src/lib.rs", ""), file("STYLE.md", ""), file("docs/a.md", "")];
+        let there = ["crates/common/types", "crates/common/types/src/lib.rs", "STYLE.md", "docs/a.md"];
         check(&files, &|path| there.contains(&path)).into_iter().map(|found| found.what).collect()
     }
 
     #[test]
     fn paths_that_exist_pass() {
-        let text = "`crates/base`, `crates/base/`, `crates/base/src/lib.rs:12`, `STYLE.md` and [a](docs/a.md#part)";
+        let text = "`crates/common/types`, `crates/common/types/`, `crates/common/types/src/lib.rs:12`, `STYLE.md` and [a](docs/a.md#part)";
         assert_eq!(findings("README.md", text), Vec::<String>::new());
         assert_eq!(
             findings("docs/b.md", "[style](../STYLE.md), [a](a.md), [web](https://example.org/x)"),

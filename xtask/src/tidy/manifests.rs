@@ -118,7 +118,7 @@ mod tests {
 
     #[test]
     fn the_root_takes_no_default_features() {
-        let good = "[workspace.dependencies]\nbase = { path = \"crates/base\" }\nsnap = { version = \"1\", default-features = false }\n";
+        let good = "[workspace.dependencies]\nbase = { path = \"crates/common/types\" }\nsnap = { version = \"1\", default-features = false }\n";
         assert_eq!(count("Cargo.toml", good), 0);
         assert_eq!(count("Cargo.toml", "[workspace.dependencies]\nsnap = \"1\"\n"), 1);
     }

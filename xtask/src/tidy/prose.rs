@@ -130,7 +130,7 @@ fn judge(sentence: &[Word<'_>]) -> Vec<Mark> {
 
 /// The crate that a file belongs to, as a folder from the root.
 fn crate_of(path: &str) -> &str {
-    let depth = if path.starts_with("crates/") || path.starts_with("tests/") { 2 } else { 1 };
+    let depth = if path.starts_with("crates/") { 3 } else if path.starts_with("tests/") { 2 } else { 1 };
     path.match_indices('/').nth(depth - 1).map_or(path, |(at, _)| &path[..at])
 }
 

@@ -1,4 +1,4 @@
-//! The steps of `crates/server/tests/differential`, against a broker as a process. With Kafka in our node's place
+//! The steps of `crates/broker/server/tests/differential`, against a broker as a process. With Kafka in our node's place
 //! nothing may differ from the transcript that is checked in, and with `THALWEG_DIFFERENTIAL_RECORD` set it is written
 //! again.
 

@@ -1,0 +1,601 @@
+//! Applications of the streams library on a node: whatever happens to them, each record counts once.
+
+use super::nodes::{Cluster, until};
+use crate::{PATIENCE, client};
+use client::{Admin, Client, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, Start, ToSend};
+use std::collections::BTreeMap;
+use std::ops::ControlFlow;
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
+use streams::topology::{StreamsBuilder, TimeWindows};
+use streams::{App, Error, Fate, GroupProtocol, Handle, Options};
+use testing::Scratch;
+
+#[path = "../../../../clients/streams/examples/word_count.rs"]
+#[expect(dead_code, reason = "its main function is for those who run it")]
+mod word_count;
+
+/// A node on its own keeps Kafka's own topics alone.
+const ALONE: [(&str, &str); 3] = [
+    ("offsets.topic.replication.factor", "1"),
+    ("transaction.state.log.replication.factor", "1"),
+    ("transaction.state.log.min.isr", "1"),
+];
+/// Members of streams groups hear of changes soon.
+const QUICK: [(&str, &str); 3] = [
+    ("group.streams.min.heartbeat.interval.ms", "100"),
+    ("group.streams.heartbeat.interval.ms", "100"),
+    ("group.streams.assignment.interval.ms", "0"),
+];
+const PARTITIONS: i32 = 2;
+const WORDS: [&str; 5] = ["to", "be", "or", "not", "question"];
+
+/// Counts words, and panics at the record with this number.
+fn count_words(panic_at: usize) -> impl FnOnce(&StreamsBuilder) {
+    let seen = Arc::new(AtomicUsize::new(0));
+    move |builder| {
+        let words = builder.stream::<String, String>("lines");
+        let words = words.peek(move |_, _| assert_ne!(seen.fetch_add(1, Ordering::Relaxed), panic_at, "as planned"));
+        words.group_by(|_, word| word.clone()).count("counts").to_stream().to("counts-of-words");
+    }
+}
+
+fn options(cluster: &Cluster, state_dir: &Path) -> Options {
+    Options {
+        state_dir: state_dir.to_owned(),
+        commit_interval: Duration::ZERO,
+        // Every count is told, so that one too many or too few is seen.
+        cache_entries_max: 0,
+        ..Options::at(&cluster.bootstrap())
+    }
+}
+
+/// A node with the topic `lines` and that of the results.
+async fn begin(name: &str, results: &str) -> (Cluster, Client) {
+    begin_with(name, results, "0").await
+}
+
+/// The same, whose new groups let their first member wait for others.
+async fn begin_with(name: &str, results: &str, delay_ms: &'static str) -> (Cluster, Client) {
+    let delays =
+        [("group.initial.rebalance.delay.ms", delay_ms), ("group.streams.initial.rebalance.delay.ms", delay_ms)];
+    begin_of(name, results, &delays).await
+}
+
+async fn begin_of(name: &str, results: &str, configs: &[(&'static str, &'static str)]) -> (Cluster, Client) {
+    let configs = [&ALONE[..], &QUICK, configs].concat();
+    let cluster = Cluster::start_with(name, 1, 1, &configs);
+    cluster.wait_ready().await;
+    let client = client(&cluster).await;
+    for topic in ["lines", results] {
+        make(&client, topic).await;
+    }
+    (cluster, client)
+}
+
+async fn make(client: &Client, topic: &str) {
+    let topic = NewTopic { name: topic.to_owned(), partitions: Some(PARTITIONS), ..NewTopic::default() };
+    Admin::new(client.clone()).create_topic(&topic, false).await.expect("the topic is made");
+}
+
+/// Writes each word so many times.
+async fn write(client: &Client, times: i32) {
+    write_to(client, "lines", times).await;
+}
+
+async fn write_to(client: &Client, topic: &str, times: i32) {
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    for at in 0..times {
+        for word in WORDS {
+            let (partition, value) = (Some(at % PARTITIONS), Some(word.as_bytes()));
+            let record = ToSend { partition, value, timestamp_ms: 1, ..ToSend::default() };
+            producer.send(topic, &record).await.expect("it is taken");
+        }
+    }
+    producer.flush().await.expect("all are written");
+}
+
+/// The counts that were told of each word, in order, once there are `total` of them.
+async fn counts(client: &Client, topic: &str, total: usize) -> BTreeMap<String, Vec<i64>> {
+    let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
+    let mut consumer = Consumer::new(client.clone(), options);
+    for partition in 0..PARTITIONS {
+        consumer.assign(topic, partition, Start::Earliest).await.expect("it is there");
+    }
+    let mut counts = BTreeMap::<String, Vec<i64>>::new();
+    while counts.values().map(Vec::len).sum::<usize>() < total {
+        let polled = tokio::time::timeout(PATIENCE, consumer.poll()).await.expect("in time").expect("it can be read");
+        for records in polled {
+            let take = &mut |record: &record::RecordView<'_>| {
+                let word = String::from_utf8(record.key.expect("a word").to_vec()).expect("text");
+                let count = i64::from_be_bytes(record.value.expect("a count").try_into().expect("8 bytes"));
+                counts.entry(word).or_default().push(count);
+                ControlFlow::Continue(())
+            };
+            records.for_each(take).expect("whole records");
+        }
+    }
+    counts
+}
+
+fn each_up_to(times: i64) -> BTreeMap<String, Vec<i64>> {
+    WORDS.iter().map(|word| ((*word).to_owned(), (1..=times).collect())).collect()
+}
+
+#[tokio::test]
+async fn a_record_counts_once_when_its_application_dies_and_when_its_state_is_lost() {
+    tokio::join!(die_and_lose_state(GroupProtocol::Streams), die_and_lose_state(GroupProtocol::Classic));
+}
+
+async fn die_and_lose_state(group_protocol: GroupProtocol) {
+    let options = |cluster: &Cluster, folder: &Path| Options { group_protocol, ..options(cluster, folder) };
+    let (cluster, client) = begin("streams-once", "counts-of-words").await;
+    let (first, second) = (Scratch::new("streams-state"), Scratch::new("streams-state"));
+    write(&client, 100).await;
+    for panic_at in [170, 60] {
+        let app = App::new("words", count_words(panic_at), options(&cluster, &first)).expect("a topology");
+        let died = tokio::time::timeout(PATIENCE, app.run_until(std::future::pending())).await.expect("in time");
+        assert!(matches!(&died, Err(Error::State(why)) if why.contains("panicked")), "{died:?}");
+    }
+    // The second machine has no state.
+    for (times, folder) in [(100, &first), (150, &second), (200, &first)] {
+        if times > 100 {
+            write(&client, 50).await;
+        }
+        let app = App::new("words", count_words(usize::MAX), options(&cluster, folder)).expect("a topology");
+        let mut told = BTreeMap::new();
+        let all = async { told = counts(&client, "counts-of-words", WORDS.len() * times).await };
+        app.run_until(all).await.expect("a clean stop");
+        assert_eq!(told, each_up_to(times as i64));
+    }
+}
+
+/// Its first result came after the three seconds that a new group waits for members.
+#[tokio::test]
+async fn an_application_works_before_its_group_answers() {
+    tokio::join!(work_alone(GroupProtocol::Streams), work_alone(GroupProtocol::Classic));
+}
+
+async fn work_alone(group_protocol: GroupProtocol) {
+    let options = |cluster: &Cluster, folder: &Path| Options { group_protocol, ..options(cluster, folder) };
+    let (cluster, client) = begin_with("streams-alone", "counts-of-words", "3600000").await;
+    let folder = Scratch::new("streams-state");
+    for times in [10, 20] {
+        write(&client, 10).await;
+        let app = App::new("words", count_words(usize::MAX), options(&cluster, &folder)).expect("a topology");
+        let mut told = BTreeMap::new();
+        let all = async { told = counts(&client, "counts-of-words", WORDS.len() * times).await };
+        app.run_until(all).await.expect("a clean stop");
+        assert_eq!(told, each_up_to(times as i64));
+    }
+    // It has left the group, which has never given it tasks.
+    let group = Admin::new(client).describe_group("words", false).await.expect("it waits for members");
+    assert_eq!(group.members, []);
+}
+
+#[tokio::test]
+async fn records_count_once_when_others_join_one_that_works_alone() {
+    tokio::join!(join_one_that_is_alone(GroupProtocol::Streams), join_one_that_is_alone(GroupProtocol::Classic));
+}
+
+async fn join_one_that_is_alone(group_protocol: GroupProtocol) {
+    let options = |cluster: &Cluster, folder: &Path| Options { group_protocol, ..options(cluster, folder) };
+    let (cluster, client) = begin_with("streams-joined", "counts-of-words", "2000").await;
+    let folders = [Scratch::new("streams-state"), Scratch::new("streams-state")];
+    let start = |folder| App::new("words", count_words(usize::MAX), options(&cluster, folder)).expect("a topology");
+    let (first, second) = (start(&folders[0]), start(&folders[1]));
+    let (stop, stops) = tokio::sync::oneshot::channel::<()>();
+    let second_ends = async { stops.await.expect("the story goes on") };
+    let (has_begun, begins) = tokio::sync::oneshot::channel::<()>();
+    let story = async {
+        write(&client, 10).await;
+        counts(&client, "counts-of-words", WORDS.len() * 10).await;
+        has_begun.send(()).expect("the other one waits");
+        let mut told = BTreeMap::new();
+        for times in 2..=20 {
+            write(&client, 10).await;
+            told = counts(&client, "counts-of-words", WORDS.len() * times * 10).await;
+        }
+        assert_eq!(told, each_up_to(200));
+        stop.send(()).expect("it runs");
+    };
+    let other = async {
+        begins.await.expect("the first one works");
+        second.run_until(second_ends).await
+    };
+    let (first, second) = tokio::join!(first.run_until(story), other);
+    first.and(second).expect("clean stops");
+}
+
+#[tokio::test]
+async fn word_count_of_the_book() {
+    let (cluster, client) = begin("streams-book", "words").await;
+    let folder = Scratch::new("streams-state");
+    write(&client, 1).await;
+    let options = Options { state_dir: folder.to_path_buf(), ..Options::at(&cluster.bootstrap()) };
+    let app = App::new("word-count", word_count::word_count, options).expect("a topology");
+    let mut told = BTreeMap::new();
+    let all = async { told = counts(&client, "words", WORDS.len()).await };
+    app.run_until(all).await.expect("a clean stop");
+    assert_eq!(told, each_up_to(1));
+}
+
+/// Whether the store has counted each word so often.
+fn has_counted(handle: &Handle, times: i64) -> bool {
+    WORDS.iter().all(
+        |word| matches!(handle.get::<String, i64>("counts", &(*word).to_owned()), Ok(Some(count)) if count == times),
+    )
+}
+
+#[tokio::test]
+async fn an_application_is_asked_and_paused_and_passes_over_what_it_cannot_read() {
+    let (cluster, client) = begin("streams-asked", "words").await;
+    let folder = Scratch::new("streams-state");
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    let no_text = ToSend { partition: Some(1), value: Some(&[0xff]), timestamp_ms: 1, ..ToSend::default() };
+    producer.send("lines", &no_text).await.expect("it is taken");
+    producer.flush().await.expect("it is written");
+    let options = Options { state_dir: folder.to_path_buf(), ..Options::at(&cluster.bootstrap()) };
+    let app = App::new("word-count", word_count::word_count, options).expect("a topology");
+    let handle = app.handle();
+    let ask = async {
+        write(&client, 1).await;
+        until("each word is counted", async || has_counted(&handle, 1)).await;
+        handle.pause();
+        write(&client, 2).await;
+        assert!(has_counted(&handle, 1), "it reads on while it is paused");
+        handle.resume();
+        until("it goes on", async || has_counted(&handle, 3)).await;
+        assert_eq!(handle.metrics().tasks, 2 * PARTITIONS as usize);
+        let unknown = handle.get::<String, i64>("sums", &"be".to_owned()).expect_err("there is none");
+        assert!(unknown.to_string().contains("no store sums"), "{unknown}");
+    };
+    app.run_until(ask).await.expect("a clean stop");
+    let metrics = handle.metrics();
+    assert_eq!((metrics.tasks, metrics.unreadable), (0, 1));
+    // Each word is taken as a line, and again after it was regrouped.
+    assert!(metrics.processed > 2 * 3 * WORDS.len() as u64 && metrics.commits >= 2, "{metrics:?}");
+    let mut dead = Consumer::new(client, ConsumerOptions::default());
+    dead.assign("word-count-dead", 0, Start::Earliest).await.expect("it was made");
+    let mut seen = Vec::new();
+    while seen.is_empty() {
+        for records in tokio::time::timeout(PATIENCE, dead.poll()).await.expect("in time").expect("it can be read") {
+            let take = &mut |record: &record::RecordView<'_>| {
+                let headers = record.headers().map(|(name, value)| (name.into_owned(), value.map(<[u8]>::to_vec)));
+                seen.push((record.value.map(<[u8]>::to_vec), headers.collect::<BTreeMap<_, _>>()));
+                ControlFlow::Continue(())
+            };
+            records.for_each(take).expect("whole records");
+        }
+    }
+    assert_eq!((seen.len(), &seen[0].0), (1, &Some(vec![0xff])));
+    assert_eq!(seen[0].1["__streams.errors.topic"].as_deref(), Some(&b"lines"[..]));
+}
+
+#[tokio::test]
+async fn a_process_with_copies_goes_on_with_the_tasks_of_another() {
+    let (cluster, client) = begin("streams-standby", "counts-of-words").await;
+    let folders = [Scratch::new("streams-state"), Scratch::new("streams-state")];
+    let apps = folders.each_ref().map(|folder| {
+        let session_timeout = Duration::from_secs(6);
+        let options = Options { standbys: 1, session_timeout, ..options(&cluster, folder) };
+        App::new("words", count_words(usize::MAX), options).expect("a topology")
+    });
+    let [first, second] = apps.each_ref().map(App::handle);
+    let [one, other] = apps;
+    let (stop_first, first_stops) = tokio::sync::oneshot::channel::<()>();
+    let story = async {
+        write(&client, 10).await;
+        let all = (WORDS.len() * 10) as u64;
+        until("all changes are copied", async || first.restored() + second.restored() >= all).await;
+        stop_first.send(()).expect("it runs");
+        until("the other one has all tasks", async || has_counted(&second, 10)).await;
+        write(&client, 10).await;
+        until("it goes on", async || has_counted(&second, 20)).await;
+    };
+    let first_ends = async { first_stops.await.expect("the story goes on") };
+    let (one, other) = tokio::join!(one.run_until(first_ends), other.run_until(story));
+    one.and(other).expect("clean stops");
+    assert_eq!(counts(&client, "counts-of-words", WORDS.len() * 20).await, each_up_to(20));
+}
+
+/// Replaces each word by its length, which a global table has.
+fn look_up_lengths(builder: &StreamsBuilder) {
+    let lengths = builder.global_table_in::<String, i64>("lengths", "rows");
+    let words = builder.stream::<String, String>("lines").select_key(|_, word| Some(word.clone()));
+    words.join_global_table(&lengths, |_, word| Some(word.clone()), |_, length| *length).to("words");
+}
+
+#[tokio::test]
+async fn a_global_table_is_read_once_for_all_threads_and_not_again_after_a_restart() {
+    let (cluster, client) = begin("streams-global", "words").await;
+    make(&client, "lengths").await;
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    for word in WORDS {
+        let (key, value) = (Some(word.as_bytes()), (word.len() as i64).to_be_bytes());
+        let record = ToSend { key, value: Some(&value), timestamp_ms: 1, ..ToSend::default() };
+        producer.send("lengths", &record).await.expect("it is taken");
+    }
+    producer.flush().await.expect("all are written");
+    let folder = Scratch::new("streams-state");
+    for (times, read) in [(1, WORDS.len() as u64), (2, 0)] {
+        write(&client, 1).await;
+        let options = Options { threads: 2, memory_bytes_max: 1024 * 1024, ..options(&cluster, &folder) };
+        let app = App::new("lengths", look_up_lengths, options).expect("a topology");
+        let handle = app.handle();
+        let story = async {
+            assert_eq!(counts(&client, "words", WORDS.len() * times).await["question"], vec![8; times]);
+            assert_eq!(handle.get::<String, i64>("rows", &"not".to_owned()).expect("it is here"), Some(3));
+            assert_eq!(handle.restored(), read);
+        };
+        app.run_until(story).await.expect("a clean stop");
+    }
+}
+
+/// The other threads went on, and the application never told of the panic.
+#[tokio::test]
+async fn a_panic_in_one_thread_ends_the_application() {
+    let (cluster, client) = begin("streams-panic", "counts-of-words").await;
+    let folder = Scratch::new("streams-state");
+    write(&client, 1).await;
+    let app = App::new("words", count_words(0), Options { threads: 2, ..options(&cluster, &folder) });
+    let died = tokio::time::timeout(PATIENCE, app.expect("a topology").run_until(std::future::pending())).await;
+    assert!(matches!(&died, Ok(Err(Error::State(why))) if why.contains("panicked")), "{died:?}");
+}
+
+/// Whether the group is of this type, and each of so many members has partitions.
+async fn is_shared(client: &Client, kind: &str, members: usize) -> bool {
+    let Ok(group) = Admin::new(client.clone()).describe_group("words", false).await else { return false };
+    let at_work = group.members.iter().filter(|member| member.assignment.as_ref().is_some_and(|has| !has.is_empty()));
+    group.group_type == kind && at_work.count() == members
+}
+
+/// Runs one instance, and then one with the default protocol beside it, until both work in a group of this type.
+async fn share_work(cluster: &Cluster, client: &Client, first: GroupProtocol, kind: &str, before: usize) {
+    let folders = [Scratch::new("streams-state"), Scratch::new("streams-state")];
+    let start = |group_protocol, folder| {
+        let options = Options { group_protocol, ..options(cluster, folder) };
+        App::new("words", count_words(usize::MAX), options).expect("a topology")
+    };
+    let work = async |members: usize| {
+        write(client, 5).await;
+        until("the tasks are shared", async || is_shared(client, kind, members).await).await;
+        write(client, 5).await;
+        let times = before + 10 * members;
+        assert_eq!(counts(client, "counts-of-words", WORDS.len() * times).await, each_up_to(times as i64));
+    };
+    let story = async {
+        work(1).await;
+        start(GroupProtocol::Auto, &folders[1]).run_until(work(2)).await.expect("a clean stop");
+    };
+    start(first, &folders[0]).run_until(story).await.expect("a clean stop");
+}
+
+#[tokio::test]
+async fn a_group_stays_classic_while_it_has_such_members_and_then_becomes_a_streams_group() {
+    let (cluster, client) = begin("streams-kinds", "counts-of-words").await;
+    share_work(&cluster, &client, GroupProtocol::Classic, "classic", 0).await;
+    share_work(&cluster, &client, GroupProtocol::Auto, "streams", 20).await;
+}
+
+#[tokio::test]
+async fn a_broker_without_streams_groups_gets_a_classic_one_unless_that_is_ruled_out() {
+    let configs = [("group.initial.rebalance.delay.ms", "0"), ("group.coordinator.rebalance.protocols", "classic")];
+    let (cluster, client) = begin_of("streams-none", "counts-of-words", &configs).await;
+    let folder = Scratch::new("streams-state");
+    let start = |group_protocol| {
+        let options = Options { group_protocol, ..options(&cluster, &folder) };
+        App::new("words", count_words(usize::MAX), options).expect("a topology")
+    };
+    let refused = start(GroupProtocol::Streams).run_until(std::future::pending()).await.expect_err("there are none");
+    assert!(refused.to_string().contains("leave group.protocol out"), "{refused}");
+    let works = until("it has tasks", async || is_shared(&client, "classic", 1).await);
+    start(GroupProtocol::Auto).run_until(works).await.expect("a clean stop");
+}
+
+#[tokio::test]
+async fn a_process_that_died_comes_back_with_another_topology() {
+    let (cluster, client) = begin("streams-changed", "words").await;
+    let folder = Scratch::new("streams-state");
+    let options = Options { group_protocol: GroupProtocol::Streams, ..options(&cluster, &folder) };
+    write(&client, 1).await;
+    let dies =
+        |builder: &StreamsBuilder| builder.stream::<String, String>("lines").for_each(|_, _| panic!("as planned"));
+    let app = App::new("words", dies, options.clone()).expect("a topology");
+    app.run_until(std::future::pending()).await.expect_err("it dies");
+    let app = App::new("words", word_count::word_count, options).expect("a topology");
+    let all = async { assert_eq!(counts(&client, "words", WORDS.len()).await, each_up_to(1)) };
+    app.run_until(all).await.expect("a clean stop");
+}
+
+#[tokio::test]
+async fn a_pattern_reads_topics_that_come_and_goes_on_without_those_that_go() {
+    let (cluster, client) = begin("streams-pattern", "counts-of-words").await;
+    let folder = Scratch::new("streams-state");
+    let define = |builder: &StreamsBuilder| {
+        let words = builder.stream_matching::<String, String>("page-[0-9]+");
+        words.group_by(|_, word| word.clone()).count("counts").to_stream().to("counts-of-words");
+    };
+    let options = Options { metadata_max_age: Duration::from_millis(50), ..options(&cluster, &folder) };
+    let add = async |topic: &str, before: usize| {
+        make(&client, topic).await;
+        write_to(&client, topic, 4).await;
+        let times = before + 4;
+        assert_eq!(counts(&client, "counts-of-words", WORDS.len() * times).await, each_up_to(times as i64));
+    };
+    let story = async {
+        write(&client, 1).await;
+        add("page-1", 0).await;
+        add("page-2", 4).await;
+        Admin::new(client.clone()).delete_topic("page-1").await.expect("it is deleted");
+        add("page-3", 8).await;
+    };
+    App::new("words", define, options).expect("a topology").run_until(story).await.expect("a clean stop");
+}
+
+/// All records have one timestamp. By the lengths of the words, each "question" closes the window of the short ones.
+#[tokio::test]
+async fn windows_go_by_the_time_that_an_extractor_gives() {
+    let (cluster, client) = begin("streams-extractor", "words").await;
+    let folder = Scratch::new("streams-state");
+    let define = |builder: &StreamsBuilder| {
+        builder.timestamp_extractor("lines", |word: &String, _| word.len() as i64);
+        let words = builder.stream::<String, String>("lines").group_by(|_, _| "all".to_owned());
+        let counts = words.windowed_by(TimeWindows::of_size(Duration::from_millis(5))).count("counts").to_stream();
+        counts.select_key(|window, _| window.map(|window| window.start.0.to_string())).to("words");
+    };
+    write(&client, 2).await;
+    let wanted = BTreeMap::from([("0".to_owned(), vec![1, 2, 3, 4]), ("5".to_owned(), vec![1, 2])]);
+    let all = async { assert_eq!(counts(&client, "words", 6).await, wanted) };
+    let app = App::new("words", define, options(&cluster, &folder)).expect("a topology");
+    let handle = app.handle();
+    app.run_until(all).await.expect("a clean stop");
+    assert_eq!(handle.metrics().dropped, 4);
+}
+
+/// Each word points at the row of its first letter, which is in another task for most of them.
+#[tokio::test]
+async fn tables_are_joined_by_a_foreign_key() {
+    let (cluster, client) = begin("streams-foreign", "sums").await;
+    let folder = Scratch::new("streams-state");
+    let define = |builder: &StreamsBuilder| {
+        let lines = builder.stream::<String, String>("lines");
+        let words = lines.group_by(|_, word| word.clone()).count("words");
+        let letters = lines.group_by(|_, word| word[..1].to_owned()).count("letters");
+        let joined = words.join_foreign_key(&letters, |word, _| word[..1].to_owned(), |one, other| one + other);
+        joined.to_stream().filter(|_, sum| sum.is_some()).to("sums");
+    };
+    write(&client, 1).await;
+    let wanted: BTreeMap<String, Vec<i64>> = WORDS.iter().map(|word| ((*word).to_owned(), vec![2])).collect();
+    let all = async { assert_eq!(counts(&client, "sums", WORDS.len()).await, wanted) };
+    let app = App::new("words", define, options(&cluster, &folder)).expect("a topology");
+    app.run_until(all).await.expect("a clean stop");
+}
+
+#[tokio::test]
+async fn a_store_is_read_from_any_instance() {
+    let (cluster, client) = begin("streams-questions", "counts-of-words").await;
+    let folder = Scratch::new("streams-state");
+    let options = Options { answers_questions: true, ..options(&cluster, &folder) };
+    let [first, second] =
+        [(); 2].map(|()| App::new("words", count_words(usize::MAX), options.clone()).expect("a topology"));
+    let handles = [first.handle(), second.handle()];
+    let (stop, stops) = tokio::sync::oneshot::channel::<()>();
+    let story = async {
+        write(&client, 3).await;
+        let is_here = |handle: &Handle, word: &str| handle.get::<String, i64>("counts", &word.to_owned()).is_ok();
+        let has_some = |handle: &Handle| WORDS.iter().any(|word| is_here(handle, word));
+        until("each instance has some of the words", async || handles.iter().all(has_some)).await;
+        for handle in &handles {
+            let ask =
+                async |word: &str| handle.ask::<String, i64>("counts", &word.to_owned()).await.expect("an answer");
+            for word in WORDS {
+                until("its count is told", async || ask(word).await == Some(3)).await;
+            }
+            for word in ["that", "is", "the"] {
+                assert_eq!(ask(word).await, None);
+            }
+        }
+        stop.send(()).expect("it runs");
+    };
+    let (first, second) =
+        tokio::join!(first.run_until(story), second.run_until(async { stops.await.expect("an end") }));
+    first.and(second).expect("clean stops");
+}
+
+/// Two records fail after they were sent to be counted: one in an operator, one because its result is too large.
+#[tokio::test]
+async fn records_that_fail_become_dead_letters_and_leave_no_trace() {
+    let (cluster, client) = begin("streams-failed", "counts-of-words").await;
+    make(&client, "copies").await;
+    let define = |builder: &StreamsBuilder| {
+        let lines = builder.stream::<String, String>("lines").select_key(|_, _| "all".to_owned());
+        let letters = lines.group_by_key().aggregate(|| 0_i64, |_, word, sum| sum + word.len() as i64, "letters");
+        letters.to_stream().to("counts-of-words");
+        let copy = |_: Option<&String>, word: &String| match word.as_str() {
+            "panic" => panic!("as planned"),
+            "large" => word.repeat(400_000),
+            _ => word.clone(),
+        };
+        lines.map_values(copy).to("copies");
+    };
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await.expect("a producer");
+    for word in ["to", "be", "panic", "or", "not", "large", "to", "be"] {
+        let record = ToSend { partition: Some(0), value: Some(word.as_bytes()), timestamp_ms: 1, ..ToSend::default() };
+        producer.send("lines", &record).await.expect("it is taken");
+    }
+    producer.flush().await.expect("all are written");
+    let folder = Scratch::new("streams-state");
+    let options = Options { failed: Fate::DeadLetter(None), ..options(&cluster, &folder) };
+    let app = App::new("words", define, options).expect("a topology");
+    let mut told = BTreeMap::new();
+    app.run_until(async { told = counts(&client, "counts-of-words", 6).await }).await.expect("a clean stop");
+    assert_eq!(told["all"], [2, 4, 6, 9, 11, 13], "the letters of the other words");
+    let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
+    let (mut dead, mut letters) = (Consumer::new(client, options), Vec::new());
+    dead.assign("words-dead", 0, Start::Earliest).await.expect("it was made");
+    while letters.len() < 2 {
+        for records in tokio::time::timeout(PATIENCE, dead.poll()).await.expect("in time").expect("it can be read") {
+            let take = &mut |record: &record::RecordView<'_>| {
+                letters.push(String::from_utf8_lossy(record.value.unwrap_or_default()).into_owned());
+                ControlFlow::Continue(())
+            };
+            records.for_each(take).expect("whole records");
+        }
+    }
+    assert_eq!(letters, ["panic", "large"]);
+}
+
+/// An aborted transaction moves the read position past the committed offset. Purging up to the position made the next
+/// start fail with OFFSET_OUT_OF_RANGE.
+#[tokio::test]
+async fn a_repartition_topic_is_purged_only_up_to_the_committed_offset() {
+    let (cluster, client) = begin("streams-purge", "counts-of-words").await;
+    let state = Scratch::new("streams-state");
+    let options = Options { purge_interval: Duration::ZERO, ..options(&cluster, &state) };
+    let app = || App::new("words", count_words(usize::MAX), options.clone()).expect("a topology");
+    write(&client, 1).await;
+    let abort_and_purge = async {
+        counts(&client, "counts-of-words", WORDS.len()).await;
+        let topics = client.refresh_all().await.expect("the topics are listed");
+        let topic = topics.topics.keys().find(|name| name.ends_with("-repartition")).expect("a repartition topic");
+        let producer = super::transactions::producer(&client).await;
+        // Each round wakes the application, which then purges.
+        for _ in 0..20 {
+            producer.begin().expect("nothing is open");
+            for partition in 0..PARTITIONS {
+                let record = ToSend { partition: Some(partition), key: Some(b"to"), ..ToSend::default() };
+                producer.send(topic, &record).await.expect("it is buffered");
+            }
+            producer.flush().await.expect("it is appended");
+            producer.abort().await.expect("it is aborted");
+        }
+        let start = async || client.offset_range(topic, 0, Isolation::ReadCommitted).await.expect("the offsets").0;
+        until("the topic is purged", async || start().await > 0).await;
+    };
+    app().run_until(abort_and_purge).await.expect("a clean stop");
+    write(&client, 1).await;
+    let mut counted = BTreeMap::new();
+    let count = async { counted = counts(&client, "counts-of-words", 2 * WORDS.len()).await };
+    app().run_until(count).await.expect("it resumes at its committed offsets");
+    assert_eq!(counted, each_up_to(2));
+}
+
+#[tokio::test]
+async fn internal_topics_inherit_the_replication_factor_of_the_source() {
+    let cluster = Cluster::start_with("streams-replicas", 3, 3, &QUICK);
+    cluster.wait_ready().await;
+    let client = client(&cluster).await;
+    for topic in ["lines", "counts-of-words"] {
+        crate::make(&client, topic, PARTITIONS).await;
+    }
+    write(&client, 1).await;
+    let state = Scratch::new("streams-state");
+    let app = App::new("words", count_words(usize::MAX), options(&cluster, &state)).expect("a topology");
+    app.run_until(async { drop(counts(&client, "counts-of-words", WORDS.len()).await) }).await.expect("a clean stop");
+    let topics = client.refresh_all().await.expect("the topics are listed");
+    let internal = topics.topics.values().filter(|topic| topic.name.starts_with("words-"));
+    assert_eq!(internal.map(|topic| topic.partitions[0].replicas.len()).collect::<Vec<_>>(), [3, 3]);
+}

@@ -1,0 +1,319 @@
+//! Records that Kafka writes for itself, as JSON with Kafka's field names. They are read by the schemas that the codec
+//! is generated from.
+//!
+//! A generated type would know its fields only by what its `Debug` prints. The schemas are text in this repository, so
+//! reading them cannot fail at run time; a test reads them all.
+
+use super::files::Content;
+use crate::output::hex_as_json;
+use protocol::wire::{DecodeError, Reader, UnknownTags};
+use record::control::ControlType;
+use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+
+const METADATA: &str = include_str!("../../../../../../wire-protocol/metadata.txt");
+const LOG: &str = include_str!("../../../../../../wire-protocol/log.txt");
+
+/// An inclusive range of versions.
+#[derive(Clone, Copy)]
+struct Versions(i16, i16);
+
+impl Versions {
+    const NONE: Versions = Versions(1, 0);
+
+    /// Reads `3+`, `0-12`, `5` or `-`.
+    fn parse(text: &str) -> Versions {
+        let number = |text: &str| text.parse().expect("the schemas are in this repository and have numbers here");
+        match (text.strip_suffix('+'), text.split_once('-')) {
+            (Some(low), _) => Versions(number(low), i16::MAX),
+            (None, Some(("", ""))) => Versions::NONE,
+            (None, Some((low, high))) => Versions(number(low), number(high)),
+            (None, None) => Versions(number(text), number(text)),
+        }
+    }
+
+    fn contains(self, version: i16) -> bool {
+        (self.0..=self.1).contains(&version)
+    }
+}
+
+struct Field {
+    name: String,
+    kind: &'static str,
+    versions: Versions,
+    nullable: Versions,
+    tag: Option<(u32, Versions)>,
+}
+
+impl Field {
+    fn parse(words: &[&'static str]) -> Field {
+        let mut field = Field {
+            name: words[0][..1].to_ascii_lowercase() + &words[0][1..],
+            kind: words[1],
+            versions: Versions::parse(words[2]),
+            nullable: Versions::NONE,
+            tag: None,
+        };
+        for flag in &words[3..] {
+            if let Some(versions) = flag.strip_prefix('?') {
+                field.nullable = Versions::parse(versions);
+            } else if let Some((tag, versions)) = flag.strip_prefix('#').and_then(|tag| tag.split_once('@')) {
+                field.tag = Some((tag.parse().expect("a tag is a number"), Versions::parse(versions)));
+            }
+        }
+        field
+    }
+
+    fn tag(&self, version: i16) -> Option<u32> {
+        self.tag.filter(|(_, versions)| versions.contains(version)).map(|(tag, _)| tag)
+    }
+}
+
+/// A message of the schemas.
+struct Message {
+    kind: &'static str,
+    /// Kafka's name of it.
+    name: &'static str,
+    /// The number that its records begin with.
+    id: Option<i16>,
+    versions: Versions,
+    flexible: Versions,
+    /// The message itself and the structures that it uses.
+    structs: BTreeMap<&'static str, Vec<Field>>,
+}
+
+impl Message {
+    fn parse(words: &[&'static str]) -> Message {
+        let prefixed = |prefix: &str| words[2..].iter().find_map(|word| word.strip_prefix(prefix));
+        Message {
+            kind: words[0],
+            name: words[1],
+            id: words.get(2).and_then(|word| word.parse().ok()),
+            versions: prefixed("v").map_or(Versions::NONE, Versions::parse),
+            flexible: prefixed("fx").map_or(Versions::NONE, Versions::parse),
+            structs: BTreeMap::from([(words[1], Vec::new())]),
+        }
+    }
+}
+
+/// Reads a message in one of its versions.
+struct Decoder<'a> {
+    schemas: &'a Schemas,
+    message: &'a Message,
+    version: i16,
+}
+
+impl Decoder<'_> {
+    fn decode(&self, reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
+        if !self.message.versions.contains(self.version) {
+            return Err(DecodeError::UnsupportedVersion(self.version));
+        }
+        self.structure(self.message.name, reader)
+    }
+
+    fn structure(&self, name: &str, reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
+        let version = self.version;
+        let fields = &self.message.structs[name];
+        let mut object = Map::new();
+        for field in fields.iter().filter(|field| field.versions.contains(version) && field.tag(version).is_none()) {
+            object.insert(field.name.clone(), self.value(field, field.kind, reader)?);
+        }
+        if self.message.flexible.contains(version) {
+            reader.tagged(&mut UnknownTags::default(), |reader, tag| {
+                let Some(field) = fields.iter().find(|field| field.tag(version) == Some(tag)) else { return Ok(false) };
+                object.insert(field.name.clone(), self.value(field, field.kind, reader)?);
+                Ok(true)
+            })?;
+        }
+        Ok(Value::Object(object))
+    }
+
+    fn value(&self, field: &Field, kind: &str, reader: &mut Reader<'_>) -> Result<Value, DecodeError> {
+        let compact = self.message.flexible.contains(self.version);
+        if let Some(element) = kind.strip_prefix("[]") {
+            let elements = reader.nullable_array(compact, |reader| self.value(field, element, reader))?;
+            return Ok(elements.map_or(Value::Null, Value::Array));
+        }
+        Ok(match kind {
+            "bool" => reader.bool()?.into(),
+            "int8" => reader.i8()?.into(),
+            "int16" => reader.i16()?.into(),
+            "int32" => reader.i32()?.into(),
+            "int64" => reader.i64()?.into(),
+            "uint16" => reader.u16()?.into(),
+            "uint32" => reader.u32()?.into(),
+            "float64" => reader.f64()?.into(),
+            "uuid" => reader.uuid()?.to_string().into(),
+            "string" => reader.nullable_string(compact)?.map_or(Value::Null, |text| text.into()),
+            "bytes" => {
+                reader.nullable_bytes(compact)?.map_or(Value::Null, |bytes| self.kept_for_clients(field, &bytes))
+            }
+            structure => {
+                if self.is_null(field, reader)? {
+                    Value::Null
+                } else {
+                    self.structure(structure, reader)?
+                }
+            }
+        })
+    }
+
+    /// Reads whether a structure is there, which only a nullable field says. An element of an array always is.
+    fn is_null(&self, field: &Field, reader: &mut Reader<'_>) -> Result<bool, DecodeError> {
+        if field.kind.starts_with("[]") || !field.nullable.contains(self.version) {
+            return Ok(false);
+        }
+        if field.tag(self.version).is_some() { Ok(reader.uvarint()? == 0) } else { Ok(reader.i8()? < 0) }
+    }
+
+    /// Bytes that the members of a classic group gave the coordinator to keep. Those of consumers are messages too.
+    fn kept_for_clients(&self, field: &Field, bytes: &[u8]) -> Value {
+        let name = match field.name.as_str() {
+            "subscription" | "metadata" => "ConsumerProtocolSubscription",
+            "assignment" => "ConsumerProtocolAssignment",
+            _ => return hex_as_json(bytes),
+        };
+        let mut reader = Reader::new(bytes);
+        let value = reader.i16().and_then(|version| self.schemas.named(name, version).decode(&mut reader));
+        match value {
+            // The bytes of another protocol do not end where a consumer's would.
+            Ok(value) if reader.remaining() == 0 => value,
+            _ => hex_as_json(bytes),
+        }
+    }
+}
+
+fn messages(text: &'static str) -> Vec<Message> {
+    let mut messages: Vec<Message> = Vec::new();
+    // The structures that the lines above belong to, by how far they are indented.
+    let mut owners: Vec<&'static str> = Vec::new();
+    for line in text.lines().filter(|line| !line.trim().is_empty() && !line.starts_with('#')) {
+        let depth = (line.len() - line.trim_start().len()) / 2;
+        let words: Vec<&'static str> = line.split_whitespace().collect();
+        owners.truncate(depth);
+        if depth == 0 {
+            messages.push(Message::parse(&words));
+            owners.push(words[1]);
+            continue;
+        }
+        let structs = &mut messages.last_mut().expect("a field stands below its message").structs;
+        if words[0] == "struct" {
+            structs.entry(words[1]).or_default();
+            owners.push(words[1]);
+            continue;
+        }
+        let field = Field::parse(&words);
+        let element = field.kind.trim_start_matches("[]");
+        structs.get_mut(owners[depth - 1]).expect("a field's structure was opened above it").push(field);
+        let is_structure = element.starts_with(|first: char| first.is_ascii_uppercase());
+        if is_structure && !structs.contains_key(element) {
+            structs.insert(element, Vec::new());
+            owners.push(element);
+        }
+    }
+    messages
+}
+
+/// The topic that a coordinator's message is kept in. Each coordinator counts its types from 0.
+fn topic_of(message: &Message) -> Content {
+    match message.name {
+        name if name.starts_with("TransactionLog") => Content::Transactions,
+        name if name.starts_with("ShareSnapshot") || name.starts_with("ShareUpdate") => Content::ShareState,
+        _ => Content::Offsets,
+    }
+}
+
+/// The messages that stand in logs and snapshots.
+pub(super) struct Schemas(Vec<Message>);
+
+impl Schemas {
+    pub(super) fn new() -> Schemas {
+        Schemas(messages(METADATA).into_iter().chain(messages(LOG)).collect())
+    }
+
+    fn decoder(&self, version: i16, is_wanted: impl Fn(&Message) -> bool) -> Option<Decoder<'_>> {
+        let message = self.0.iter().find(|message| is_wanted(message))?;
+        Some(Decoder { schemas: self, message, version })
+    }
+
+    fn named(&self, name: &str, version: i16) -> Decoder<'_> {
+        self.decoder(version, |message| message.name == name)
+            .expect("the schemas have every message that is named here")
+    }
+
+    /// A record of `__cluster_metadata` (KIP-631) as `{"type", "version", "data"}`.
+    pub(super) fn metadata_record(&self, value: &[u8]) -> Result<Value, DecodeError> {
+        let reader = &mut Reader::new(value);
+        let (frame, id, version) = (reader.uvarint()?, reader.uvarint()?, reader.uvarint()?);
+        let unknown = |number: u32| DecodeError::UnknownRecord(i64::from(number));
+        if frame != 1 {
+            return Err(unknown(frame));
+        }
+        let version = i16::try_from(version).map_err(|_| unknown(version))?;
+        let is_wanted = |message: &Message| {
+            message.kind == "metadata" && message.id.and_then(|of| u32::try_from(of).ok()) == Some(id)
+        };
+        let decoder = self.decoder(version, is_wanted).ok_or_else(|| unknown(id))?;
+        Ok(json!({"type": upper(decoder.message.name), "version": version, "data": decoder.decode(reader)?}))
+    }
+
+    /// Key and value of a record in a coordinator's `topic`, as `{"type", "name", "data"}` and `{"version", "data"}`.
+    pub(super) fn coordinator_record(
+        &self,
+        topic: Content,
+        key: &[u8],
+        value: Option<&[u8]>,
+    ) -> Result<(Value, Value), DecodeError> {
+        let mut reader = Reader::new(key);
+        let id = reader.i16()?;
+        let of_kind = |kind: &str, version| {
+            let is_wanted =
+                |message: &Message| message.kind == kind && message.id == Some(id) && topic_of(message) == topic;
+            self.decoder(version, is_wanted).ok_or(DecodeError::UnknownRecord(i64::from(id)))
+        };
+        let decoder = of_kind("coordinator-key", 0)?;
+        let name = decoder.message.name.strip_suffix("Key").unwrap_or(decoder.message.name);
+        let key = json!({"type": id, "name": name, "data": decoder.decode(&mut reader)?});
+        let Some(value) = value else { return Ok((key, Value::Null)) };
+        let mut reader = Reader::new(value);
+        let version = reader.i16()?;
+        let data = of_kind("coordinator-value", version)?.decode(&mut reader)?;
+        Ok((key, json!({"version": version, "data": data})))
+    }
+
+    /// The value of a control record as `{"type", "version", "data"}`.
+    pub(super) fn control_record(&self, kind: ControlType, value: &[u8]) -> Result<Value, DecodeError> {
+        let (shown, name) = match kind {
+            ControlType::Abort => ("ABORT", "EndTxnMarker"),
+            ControlType::Commit => ("COMMIT", "EndTxnMarker"),
+            ControlType::LeaderChange => ("LEADER_CHANGE", "LeaderChangeMessage"),
+            ControlType::SnapshotHeader => ("SNAPSHOT_HEADER", "SnapshotHeaderRecord"),
+            ControlType::SnapshotFooter => ("SNAPSHOT_FOOTER", "SnapshotFooterRecord"),
+            ControlType::KRaftVersion => ("KRAFT_VERSION", "KRaftVersionRecord"),
+            ControlType::KRaftVoters => ("KRAFT_VOTERS", "VotersRecord"),
+        };
+        let mut reader = Reader::new(value);
+        let version = reader.i16()?;
+        // A marker's version stands before its fields; of the others it is the first field.
+        if name != "EndTxnMarker" {
+            reader = Reader::new(value);
+        }
+        let data = self.named(name, version).decode(&mut reader)?;
+        Ok(json!({"type": shown, "version": version, "data": data}))
+    }
+}
+
+/// `TopicRecord` as Kafka's tools say it: `TOPIC_RECORD`.
+fn upper(name: &str) -> String {
+    let mut out = String::new();
+    for c in name.chars() {
+        if c.is_ascii_uppercase() && !out.is_empty() {
+            out.push('_');
+        }
+        out.push(c.to_ascii_uppercase());
+    }
+    out
+}
+
+#[cfg(test)]
+mod tests;

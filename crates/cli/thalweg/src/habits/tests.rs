@@ -1,0 +1,180 @@
+use super::turns::{TOOLS, TURNS};
+use super::{advice, understood};
+use crate::args::Args;
+use clap::error::ErrorKind;
+use clap::{CommandFactory, Parser};
+use std::ffi::OsString;
+
+fn words(line: &str) -> Vec<OsString> {
+    line.split(' ').map(OsString::from).collect()
+}
+
+/// The words that clap gets for this line.
+fn translated(line: &str) -> String {
+    let words = understood(&built(), words(line));
+    words.iter().map(|word| word.to_str().expect("text")).collect::<Vec<_>>().join(" ")
+}
+
+fn built() -> clap::Command {
+    let mut root = Args::command();
+    root.build();
+    root
+}
+
+#[test]
+fn habits_that_mean_the_same_are_understood() {
+    for (theirs, ours) in [
+        ("thalweg topic create --topic rides --partitions 3", "thalweg topic create rides --partitions 3"),
+        ("thalweg topic delete -t a --topic=b", "thalweg topic delete a b"),
+        ("thalweg -b h:1 -v topic ls", "thalweg topic ls -b h:1 -v"),
+        ("thalweg --brokers=h:1 topic list", "thalweg topic list --brokers=h:1"),
+        ("thalweg -X prod consume -t rides -n 3", "thalweg consume rides -X prod -n 3"),
+        ("thalweg consume --topic rides --from-beginning", "thalweg consume rides --from earliest"),
+        ("thalweg produce out.txt --topic rides", "thalweg produce rides out.txt"),
+        ("thalweg group describe --group billing", "thalweg group describe billing"),
+        // Options of the command itself stay what they are.
+        ("thalweg config get --topic rides", "thalweg config get --topic rides"),
+        ("thalweg consume rides --group billing", "thalweg consume rides --group billing"),
+        ("thalweg group reset-offsets g --topic t", "thalweg group reset-offsets g --topic t"),
+        ("thalweg produce rides -- --topic", "thalweg produce rides -- --topic"),
+        ("thalweg --version", "thalweg --version"),
+        ("thalweg -b h:1", "thalweg -b h:1"),
+        ("thalweg", "thalweg"),
+    ] {
+        assert_eq!(translated(theirs), ours, "{theirs}");
+    }
+}
+
+#[test]
+fn aliases_of_others_are_commands_and_options() {
+    for line in [
+        "thalweg topic ls -o json",
+        "thalweg topic rm rides",
+        "thalweg topic list --bootstrap-server a:1,b:1",
+        "thalweg topic trim-prefix rides --offset 10",
+        "thalweg topic add-partitions rides -p 3",
+        "thalweg topic create rides -p 3 -r 1 -c a=b --topic-config c=d",
+        "thalweg consume rides --max-messages 5 --offset -5",
+        "thalweg group seek billing --to start --topics rides",
+        "thalweg cluster info",
+        "thalweg cluster logdirs",
+        "thalweg transaction find-hanging",
+    ] {
+        let parsed = Args::try_parse_from(words(line));
+        assert!(parsed.is_ok(), "{line}: {}", parsed.err().map(|error| error.to_string()).unwrap_or_default());
+    }
+}
+
+fn said(line: &str) -> Option<String> {
+    let words = understood(&built(), words(line));
+    let error = Args::try_parse_from(&words).err().expect(line);
+    advice(&built(), &words, &error)
+}
+
+#[test]
+fn a_wrong_turn_ends_in_a_sentence_that_says_the_right_one() {
+    for (line, right) in [
+        ("thalweg kafka-topics.sh --list", "`thalweg topic`"),
+        ("thalweg topic --list", "`thalweg topic list`"),
+        ("thalweg topic --describe --topic rides", "`thalweg topic describe`"),
+        ("thalweg group --describe --group billing", "`thalweg group describe`"),
+        ("thalweg topic consume rides", "`thalweg consume TOPIC`"),
+        ("thalweg -C -t rides", "`thalweg consume TOPIC`"),
+        ("thalweg consume -t rides -o end", "--from end"),
+        ("thalweg consume rides --property print.key=true", "--print-key"),
+        ("thalweg config get --entity-type topics --entity-name rides", "--topic NAME"),
+    ] {
+        let sentence = said(line).unwrap_or_default();
+        assert!(sentence.contains(right), "{line}: {sentence}");
+    }
+    assert_eq!(said("thalweg topic list --nonsense"), None, "clap says what is wrong");
+}
+
+/// Every turn of the table is wrong, and what it names is there.
+#[test]
+fn the_table_of_wrong_turns_is_true() {
+    for (command, wrong, right) in TURNS {
+        let line = format!("thalweg {command} {wrong}").replace("  ", " ");
+        let is_wrong = |line: &str| Args::try_parse_from(words(line)).is_err();
+        assert!(is_wrong(&line), "{line}");
+        assert!(right.contains('`') || !right.contains("thalweg"), "{right}");
+    }
+    let said = TURNS.iter().map(|(_, _, right)| *right).chain(TOOLS.iter().map(|(_, ours)| *ours));
+    for sentence in said {
+        let quoted = sentence.split('`').skip(1).step_by(2).filter(|quoted| quoted.starts_with("thalweg"));
+        for line in quoted {
+            let plain = line.replace('\'', "");
+            let wrong = Args::try_parse_from(words(&plain)).err().map(|error| error.kind());
+            let known = [None, Some(ErrorKind::MissingRequiredArgument), Some(ErrorKind::ValueValidation)];
+            let helps = [Some(ErrorKind::DisplayHelpOnMissingArgumentOrSubcommand), Some(ErrorKind::MissingSubcommand)];
+            assert!(known.contains(&wrong) || helps.contains(&wrong), "{line}: {wrong:?}");
+        }
+    }
+}
+
+/// Splits a line as a shell does, as far as examples need it.
+fn shell_words(line: &str) -> Vec<OsString> {
+    let (mut words, mut is_quoted, mut word) = (Vec::new(), false, String::new());
+    for c in line.chars() {
+        match c {
+            '\'' => is_quoted = !is_quoted,
+            ' ' if !is_quoted => words.push(std::mem::take(&mut word)),
+            _ => word.push(c),
+        }
+    }
+    words.push(word);
+    words.into_iter().filter(|word| !word.is_empty()).map(OsString::from).collect()
+}
+
+/// Fails when a command of ours in this line is none.
+fn check_command(line: &str) {
+    for part in line.split('|').map(str::trim).filter(|part| part.starts_with("thalweg")) {
+        let part = part.split(" > ").next().unwrap_or(part);
+        let parsed = Args::try_parse_from(shell_words(part));
+        assert!(parsed.is_ok(), "{part}: {}", parsed.err().map(|error| error.to_string()).unwrap_or_default());
+    }
+}
+
+/// The page of the guide about Kafka's tools.
+fn page() -> String {
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../../docs/book/from-kafka-tools.md");
+    std::fs::read_to_string(path).expect("the page is there")
+}
+
+#[test]
+fn each_command_of_the_page_about_kafkas_tools_is_there() {
+    let page = page();
+    let quoted: Vec<&str> = page.lines().flat_map(|line| line.split('`').skip(1).step_by(2)).collect();
+    let ours = quoted.iter().filter(|command| command.starts_with("thalweg ") && !command.contains("--help"));
+    assert!(ours.clone().count() > 50);
+    ours.for_each(|command| check_command(command));
+    for (tool, _) in TOOLS.iter().filter(|(tool, _)| tool.starts_with("kafka-")) {
+        let is_it = |command: &&str| command.split(' ').next() == Some(tool);
+        assert!(quoted.iter().any(is_it), "{tool} is not in the page");
+    }
+}
+
+/// People who come from Kafka's tools type no more than before.
+#[test]
+fn no_command_is_longer_than_kafkas() {
+    for line in page().lines().filter(|line| line.starts_with("| `kafka-")) {
+        let mut cells = line.split(" | ").map(|cell| cell.split('`').nth(1).unwrap_or_default());
+        let (theirs, ours) = (cells.next().unwrap_or_default(), cells.next().unwrap_or_default());
+        let needed = theirs.len() + " --bootstrap-server HOST:PORT".len();
+        assert!(ours.len() <= needed, "{ours} is longer than {theirs}");
+    }
+}
+
+#[test]
+fn each_command_has_examples_that_are_commands() {
+    fn look(command: &clap::Command, path: &str) {
+        if command.has_subcommands() {
+            return command.get_subcommands().for_each(|sub| look(sub, &format!("{path} {}", sub.get_name())));
+        }
+        let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
+        let examples: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  ")).collect();
+        assert!(examples.iter().any(|example| example.contains(path)), "{path} has no example: {help}");
+        examples.into_iter().for_each(check_command);
+    }
+    look(&Args::command(), "thalweg");
+}

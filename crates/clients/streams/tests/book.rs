@@ -1,0 +1,18 @@
+//! The streams chapter shows the very programs that are compiled and run.
+
+use std::path::Path;
+
+fn read(path: &str) -> String {
+    let path = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../..").join(path);
+    std::fs::read_to_string(&path).unwrap_or_else(|error| panic!("{}: {error}", path.display()))
+}
+
+#[test]
+fn the_chapter_shows_the_programs_that_run() {
+    let chapter = read("docs/book/streams.md");
+    assert!(chapter.contains(&read("crates/clients/streams/examples/word_count.rs")), "word count differs");
+    let surge = read("examples/surge/src/lib.rs");
+    let topology = surge.split_once("/// The topology.\n").and_then(|(_, rest)| rest.split_once("\n}\n"));
+    let (topology, _) = topology.expect("the function of the topology");
+    assert!(chapter.contains(topology), "surge pricing differs");
+}

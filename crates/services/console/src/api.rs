@@ -1,0 +1,259 @@
+//! The JSON API: its calls, who may ask, and where each is answered.
+//!
+//! A request comes with a browser's session or with a name and a password, as `curl -u` sends them. One that changes
+//! something also needs a header that no page of another site can send along.
+
+use crate::query::{Query, body};
+use crate::reply::{Failure, JSON, LINES, Replied, ok};
+use crate::session::{COOKIE, cookie};
+use crate::{Desk, Service};
+use crate::{access, audit, cluster, configs, groups, login, moves, overview, produce, records, search, sql, topics};
+use http_server::{Answer, Request};
+use schemas::openapi::{Call, Served, document as describe, served};
+use security::{Credentials, Secret};
+use serde_json::{Value, json};
+use std::rc::Rc;
+use tokio::time::Instant;
+
+/// Has to be there, with any value, when a request changes something.
+const OWN_HEADER: &str = "x-thalweg-console";
+
+const fn get(path: &'static str, summary: &'static str) -> Call {
+    Call::new("GET", path, summary).answer("Object", &[JSON])
+}
+
+const fn lines(path: &'static str, summary: &'static str) -> Call {
+    Call::new("GET", path, summary).answer("Lines", &[LINES])
+}
+
+const fn post(path: &'static str, summary: &'static str) -> Call {
+    Call::new("POST", path, summary).body("Object", &[JSON]).answer("Object", &[JSON])
+}
+
+#[rustfmt::skip] // one line a call
+pub(crate) const CALLS: &[Call] = &[
+    get("/api/session", "Says who the user is, and what this console allows"),
+    post("/api/session", "Logs in, with `user` and `password`"),
+    Call::new("DELETE", "/api/session", "Logs out"),
+    get("/api/logins", "Says how users may log in"),
+    Call::new("GET", "/api/login", "Leads a browser to the identity provider, and then to the page `then`").query(&["then"]),
+    Call::new("GET", "/api/login/done", "Takes the identity provider's answer").query(&["state", "code", "error", "error_description"]),
+    get("/api/overview", "Lists what needs attention, each with the next step"),
+    get("/api/topics", "Lists topics"),
+    post("/api/topics", "Makes a topic, with `name`, `partitions`, `replicas` and `configs`"),
+    get("/api/figures", "Shows how many records topics have now").query(&["topic"]),
+    get("/api/sizes", "Shows the bytes of every topic"),
+    get("/api/topics/{topic}", "Shows a topic with its partitions"),
+    Call::new("DELETE", "/api/topics/{topic}", "Deletes a topic"),
+    get("/api/topics/{topic}/configs", "Shows the configs of a topic, and which differ from the default"),
+    post("/api/topics/{topic}/configs", "Sets configs by their names; null gives one its default"),
+    lines("/api/topics/{topic}/records", "Finds records, the newest first, or follows the topic").query(&["text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer", "follow:boolean"]),
+    get("/api/topics/{topic}/records/{partition}/{offset}", "Shows a record with all of its bytes"),
+    post("/api/topics/{topic}/records", "Writes a record; what is not given is taken from the record `like`"),
+    lines("/api/topics/{topic}/download", "Downloads records as JSON lines or CSV, the oldest first").query(&["as", "text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer"]),
+    post("/api/topics/{topic}/redrive", "Sends dead letters back to where they came from, or says where that is"),
+    get("/api/groups", "Lists groups with how far they are behind"),
+    get("/api/groups/{group}", "Shows a group: members, offsets, lag with its history, rebalances").query(&["since:integer", "topic"]),
+    post("/api/groups/{group}/plan", "Says where offsets would move to, and changes nothing"),
+    post("/api/groups/{group}/offsets", "Moves offsets as a plan says"),
+    Call::new("DELETE", "/api/groups/{group}", "Deletes a group without members"),
+    lines("/api/sql", "Answers a statement that only reads").query(&["statement"]),
+    get("/api/cluster", "Shows brokers, disks, controllers, partitions that lack replicas, and moves"),
+    get("/api/cluster/plan", "Says where replicas would move to: away from a broker, or to an even share").query(&["drain:integer"]),
+    post("/api/cluster/moves", "Moves replicas as a plan says"),
+    get("/api/access", "Lists users, ACLs and quotas"),
+    get("/api/access/audit", "Shows the newest lines of the node's audit log").query(&["text", "limit:integer"]),
+    get("/api/access/why", "Says whether somebody may do something, and by which rule").query(&["principal", "host", "operation", "type", "name"]),
+    get("/api/openapi.json", "Shows this document"),
+];
+
+/// Calls that only look, although they have a body.
+fn changes_nothing(path: &[&str]) -> bool {
+    matches!(path, ["session"] | ["groups", _, "plan"])
+}
+
+pub(crate) fn document() -> Value {
+    let schemas = json!({
+        "Object": {"type": "object"},
+        "Lines": {"type": "string", "description": "JSON objects, one a line, as they come"},
+        "Error": {"type": "object", "properties": {"error": {"type": "string"}}},
+    });
+    describe("Thalweg console", "What the console's pages show and do, for any Kafka cluster.", CALLS, &schemas)
+}
+
+/// Answers a request whose path, without `api`, is `path`.
+pub(crate) async fn answer(service: &Rc<Service>, path: &[&str], request: Request) -> Answer {
+    let answered = match admit(service, path, &request) {
+        Ok(()) => route(service, path, request).await,
+        Err(failure) => Err(failure),
+    };
+    answered.unwrap_or_else(Failure::into_answer)
+}
+
+fn admit(service: &Service, path: &[&str], request: &Request) -> Result<(), Failure> {
+    let whole: Vec<&str> = std::iter::once("api").chain(path.iter().copied()).collect();
+    match served(CALLS, &request.method, &whole) {
+        Served::Yes => {}
+        Served::WrongMethod => return Err(Failure::new(405, format!("{} is not served here", request.method))),
+        Served::NotFound => return Err(Failure::new(404, "there is no such call: see /api/openapi.json")),
+    }
+    // A page of another site could make this machine's browser ask. A login comes back from one, with its state.
+    if path != ["login", "done"]
+        && request.header("sec-fetch-site").is_some_and(|site| !matches!(site, "same-origin" | "none"))
+    {
+        return Err(Failure::new(403, "another site has sent this request"));
+    }
+    if request.method == "GET" {
+        return Ok(());
+    }
+    if request.header(OWN_HEADER).is_none() {
+        return Err(Failure::new(403, format!("a request that changes something has the header {OWN_HEADER}: 1")));
+    }
+    if service.settings.is_read_only && !changes_nothing(path) {
+        return Err(Failure::new(403, "this console is read-only: the one who started it has said so"));
+    }
+    Ok(())
+}
+
+/// The desk of the user who asks.
+async fn desk(service: &Service, request: &Request) -> Result<Rc<Desk>, Failure> {
+    let named = match request.cookie(COOKIE) {
+        Some(name) => {
+            login::renew(service, name).await;
+            service.sessions.borrow_mut().credentials(Instant::now(), name)
+        }
+        None => None,
+    };
+    let credentials = match named {
+        Some(credentials) => Some(credentials),
+        None => {
+            let malformed =
+                |_| Failure::new(401, "a name and a password are taken, or a token, as `Authorization: ..`");
+            request.credentials().map_err(malformed)?
+        }
+    };
+    service.desk(service.users.find(credentials, request.from).await?).await
+}
+
+async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> Replied {
+    match (request.method.as_str(), path) {
+        ("GET", ["openapi.json"]) => return Ok(ok(&document())),
+        ("GET", ["logins"]) => {
+            return Ok(ok(&json!({"password": service.takes_passwords, "provider": service.settings.oidc.is_some()})));
+        }
+        ("GET", ["login", rest @ ..]) => return Ok(login::answer(service, rest, &request).await),
+        ("POST", ["session"]) => return log_in(service, &mut request).await,
+        ("DELETE", ["session"]) => return Ok(log_out(service, &request)),
+        _ => {}
+    }
+    let desk = desk(service, &request).await?;
+    let query = Query::parse(&request.query);
+    if request.method == "GET" {
+        return look(service, desk, path, &query).await;
+    }
+    let body = body(&mut request).await?;
+    match (request.method.as_str(), path) {
+        ("POST", ["topics"]) => topics::make(&desk, &body).await,
+        ("DELETE", ["topics", topic]) => topics::delete(&desk, topic).await,
+        ("POST", ["topics", topic, "configs"]) => configs::set(&desk, topic, &body).await,
+        ("POST", ["topics", topic, "records"]) => produce::write(service, &desk, topic, &body).await,
+        ("POST", ["topics", topic, "redrive"]) => produce::redrive(service, &desk, topic, &body).await,
+        ("POST", ["groups", group, "plan"]) => moves::plan(&desk, group, &body).await,
+        ("POST", ["groups", group, "offsets"]) => moves::carry_out(&desk, group, &body).await,
+        ("POST", ["cluster", "moves"]) => cluster::carry_out(&desk, &body).await,
+        ("DELETE", ["groups", group]) => groups::delete(&desk, group).await,
+        _ => Err(Failure::new(404, "there is no such call: see /api/openapi.json")),
+    }
+}
+
+async fn look(service: &Rc<Service>, desk: Rc<Desk>, path: &[&str], query: &Query) -> Replied {
+    match path {
+        ["session"] => Ok(session(service, &desk).await),
+        ["overview"] => overview::show(&desk).await,
+        ["topics"] => topics::list(&desk).await,
+        ["figures"] => topics::figures(&desk, query).await,
+        ["sizes"] => topics::sizes(&desk).await,
+        ["topics", topic] => topics::show(service, &desk, topic).await,
+        ["topics", topic, "configs"] => configs::show(&desk, topic).await,
+        ["topics", topic, "records"] => search::answer(service, desk, topic, query).await,
+        ["topics", topic, "records", partition, offset] => {
+            records::show(service, &desk, topic, records::place(partition, offset)?).await
+        }
+        ["topics", topic, "download"] => search::download(service, desk, topic, query).await,
+        ["groups"] => groups::list(&desk).await,
+        ["groups", group] => groups::show(&desk, group, query).await,
+        ["sql"] => sql::answer(service, &desk, query).await,
+        ["cluster"] => cluster::show(&desk).await,
+        ["cluster", "plan"] => cluster::plan(&desk, query).await,
+        ["access"] => access::show(service, &desk).await,
+        ["access", "audit"] => audit::show(service, &desk, query).await,
+        ["access", "why"] => access::why(&desk, query).await,
+        _ => Err(Failure::new(404, "there is no such call: see /api/openapi.json")),
+    }
+}
+
+async fn session(service: &Service, desk: &Desk) -> Answer {
+    let metadata = desk.client.metadata();
+    ok(&json!({
+        "user": desk.user.to_string(),
+        "can_log_in": service.takes_passwords || service.settings.oidc.is_some(),
+        "has_sql": service.settings.sql.is_some(),
+        "read_only": service.settings.is_read_only,
+        "cluster": metadata.cluster_id,
+        "version": env!("CARGO_PKG_VERSION"),
+    }))
+}
+
+async fn log_in(service: &Service, request: &mut Request) -> Replied {
+    let body = body(request).await?;
+    let text = |name: &str| body[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
+    let (Some(user), Some(password)) = (text("user"), text("password").map(Secret::new)) else {
+        return Err(Failure::wrong("a login has `user` and `password`"));
+    };
+    if !service.takes_passwords {
+        return Err(Failure::new(422, "this cluster has no listener on which a user logs in with a password"));
+    }
+    let credentials = Credentials::Password { user, password, is_token: false };
+    let found = service.users.find(Some(credentials.clone()), request.from).await?;
+    let name = service.sessions.borrow_mut().begin(Instant::now(), credentials, None);
+    let mut answer = ok(&json!({"user": found.to_string()}));
+    answer.headers.push(cookie(Some(&name), request.is_secure));
+    Ok(answer)
+}
+
+fn log_out(service: &Service, request: &Request) -> Answer {
+    if let Some(name) = request.cookie(COOKIE) {
+        service.sessions.borrow_mut().end(name);
+    }
+    let mut answer = ok(&json!({}));
+    answer.headers.push(cookie(None, request.is_secure));
+    answer
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{CALLS, changes_nothing, document};
+
+    #[test]
+    fn every_call_is_described() {
+        let document = document();
+        for (method, path) in CALLS.iter().map(schemas::openapi::Call::place) {
+            let call = &document["paths"][path][method.to_ascii_lowercase()];
+            assert!(call["summary"].is_string(), "{method} {path}");
+        }
+    }
+
+    #[test]
+    fn the_guide_lists_every_call() {
+        let guide = include_str!("../../../../docs/book/console.md");
+        for (method, path) in CALLS.iter().map(schemas::openapi::Call::place) {
+            assert!(guide.contains(&format!("| `{method} {path}` |")), "{method} {path}");
+        }
+    }
+
+    #[test]
+    fn a_plan_is_no_change() {
+        assert!(changes_nothing(&["groups", "g", "plan"]) && changes_nothing(&["session"]));
+        assert!(!changes_nothing(&["groups", "g", "offsets"]) && !changes_nothing(&["topics"]));
+    }
+}

@@ -1,0 +1,54 @@
+//! `time cargo run --release --example cost -p sql -- count 1000000`: what a query costs for each record.
+//!
+//! The records are those of the example `throughput` of `crates/clients/streams-dsl`, which does the same without SQL. The
+//! operation is `pass`, `filter`, `count` or `window` over values of 100 bytes, or `json` for a count of JSON objects.
+
+use base::{Offset, PartitionId, Timestamp};
+use sql::{Catalog, Headers, Outcome};
+use topology::{GlobalStores, Incoming, MemoryStore, StateStore, Task};
+
+const KEYS: u64 = 100_000;
+
+fn main() {
+    let arguments: Vec<String> = std::env::args().skip(1).collect();
+    let [operation, records] = &arguments[..] else { panic!("usage: cost OPERATION RECORDS") };
+    let records: u64 = records.parse().expect("RECORDS is a number");
+    let query = match operation.as_str() {
+        "pass" => "CREATE STREAM out AS SELECT k, v FROM events",
+        "filter" => "CREATE STREAM out AS SELECT k, v FROM events WHERE v > 'y'",
+        "count" | "json" => "CREATE TABLE out AS SELECT k, COUNT(*) AS n FROM events GROUP BY k",
+        "window" => {
+            "CREATE TABLE out AS SELECT k, COUNT(*) AS n FROM events WINDOW TUMBLING (SIZE 10 SECONDS) GROUP BY k"
+        }
+        other => panic!("{other} is none of pass, filter, count, window and json"),
+    };
+    let format = if operation == "json" { "JSON" } else { "KAFKA" };
+    let mut catalog = Catalog::new(|| 0);
+    let events = format!(
+        "CREATE STREAM events (k STRING KEY, v STRING) WITH (KAFKA_TOPIC = 'events', VALUE_FORMAT = '{format}')"
+    );
+    catalog.execute(&events).expect("a sound statement");
+    let Ok(Outcome::Persistent(query)) = catalog.execute(query) else { panic!("a sound query") };
+    let topology = query.topology("app").expect("a sound topology");
+    let events = topology.topics().iter().position(|topic| **topic == *"events").expect("it is read");
+    let open = |_: &str| Box::new(MemoryStore::default()) as Box<dyn StateStore>;
+    let globals = GlobalStores::new(&topology, open);
+    let mut task = Task::new(&topology, 0, PartitionId(0), &[], open);
+    let value = if operation == "json" { format!("{{\"v\":\"{}\"}}", "x".repeat(92)) } else { "x".repeat(100) };
+    let mut written = 0;
+    for number in 0..records {
+        // Any odd factor visits all keys, in an order that is not theirs.
+        let key = format!("key-{:06}", number * 77_773 % KEYS);
+        let timestamp = Timestamp(i64::try_from(number / 100).expect("a small number"));
+        let (key, value, headers) = (Some(key.as_bytes()), Some(value.as_bytes()), Headers::NONE);
+        let incoming = Incoming { offset: Offset::ZERO, timestamp, key, value, headers };
+        task.process(&globals, events, incoming, timestamp).expect("records that can be read");
+        if number % 10_000 == 9_999 {
+            task.flush(&globals, timestamp).expect("rows that can be read");
+            written += task.output().records().len();
+            task.output().clear();
+            task.commit(|_| Offset::ZERO);
+        }
+    }
+    println!("{records} records in, {written} out, changelogs among them");
+}

@@ -1,0 +1,268 @@
+mod s3;
+
+use super::{Fault, Source, Store};
+use crate::{Copied, EncryptionSettings, KeyFiles, Reader, StoreSettings};
+use base::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
+use record::{BatchBuilder, BatchOptions, NewRecord};
+use std::io;
+use std::sync::Arc;
+use testing::Scratch;
+use tiers::layout::Indexes;
+use tiers::{Place, RemoteSegment, SegmentState};
+
+/// A segment file in memory.
+struct File(Vec<u8>);
+
+impl Source for File {
+    fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
+        let rest = &self.0[position as usize..];
+        let len = rest.len().min(buffer.len());
+        buffer[..len].copy_from_slice(&rest[..len]);
+        Ok(len)
+    }
+}
+
+/// A segment of batches with two records each, whose timestamps are ten times their offsets, and its indexes with an
+/// entry for every third batch.
+fn segment(first: i64, batches: i64, value: &[u8]) -> (Copied, File, Indexes) {
+    let (mut file, mut offsets, mut times) = (Vec::new(), Vec::new(), Vec::new());
+    for at in 0..batches {
+        let base = first + 2 * at;
+        let options =
+            BatchOptions { base_offset: Offset(base), leader_epoch: LeaderEpoch(3), ..BatchOptions::default() };
+        let mut batch = BatchBuilder::new(options);
+        for offset in [base, base + 1] {
+            batch.append(&NewRecord { timestamp: Timestamp(10 * offset), value: Some(value), ..NewRecord::default() });
+        }
+        let relative = (base + 1 - first) as i32;
+        if at % 3 == 2 {
+            offsets.extend([relative.to_be_bytes(), (file.len() as i32).to_be_bytes()].concat());
+            times.extend([&(10 * (base + 1)).to_be_bytes()[..], &relative.to_be_bytes()].concat());
+        }
+        file.extend(batch.build());
+    }
+    let last = Offset(first + 2 * batches - 1);
+    let segment = RemoteSegment {
+        id: Uuid(77 + first as u128),
+        first: Offset(first),
+        last,
+        broker: NodeId(1),
+        max_timestamp: Timestamp(10 * last.0),
+        changed: Timestamp(0),
+        epochs: vec![(LeaderEpoch(3), Offset(first))],
+        bytes: file.len() as u32,
+        custom_metadata: None,
+        state: SegmentState::CopyFinished,
+        has_aborted: false,
+    };
+    let place = Place { topic: "rides".to_owned(), topic_id: Uuid(5), partition: 0 };
+    let indexes = Indexes { offsets, times, producers: vec![1], epochs: vec![2], aborted: None };
+    (Copied { place: Arc::new(place), segment: Arc::new(segment) }, File(file), indexes)
+}
+
+fn open(settings: StoreSettings) -> (Arc<Store>, Arc<Reader>) {
+    let store = Arc::new(Store::open(settings).unwrap());
+    (Arc::clone(&store), Reader::new(store))
+}
+
+fn run(test: impl Future<Output = ()>) {
+    tokio::runtime::Builder::new_current_thread().enable_all().build().unwrap().block_on(test);
+}
+
+#[test]
+fn copied_segments_are_read_by_offset_and_by_time() {
+    run(async {
+        for (chunk_bytes, compresses) in [(100, false), (100, true), (1 << 20, false)] {
+            let scratch = Scratch::new("stores");
+            let settings =
+                StoreSettings { chunk_bytes, compresses, part_bytes: 250, ..StoreSettings::folder(&*scratch) };
+            let (store, reader) = open(settings);
+            let (copied, file, indexes) = segment(100, 20, b"some value");
+            store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+            let batch = file.0.len() / 20;
+            for offset in [100, 101, 104, 121, 139] {
+                let records = reader.read(&copied, Offset(offset), 3 * batch, true).await.unwrap();
+                let from = (offset as usize - 100) / 2 * batch;
+                let mut read = vec![0; records.len()];
+                assert_eq!(records.read_at(0, &mut read), read.len());
+                assert_eq!(read, file.0[from..file.0.len().min(from + 3 * batch)], "{offset}");
+            }
+            // KIP-74: a batch that is larger than the limit comes alone, or not at all.
+            assert_eq!(reader.read(&copied, Offset(104), 1, true).await.unwrap().len(), batch);
+            assert!(reader.read(&copied, Offset(104), 1, false).await.unwrap().is_empty());
+            for (time, from, found) in
+                [(0, 100, Some(100)), (1051, 100, Some(106)), (1051, 110, Some(110)), (1391, 100, None)]
+            {
+                let at = reader.find_time(&copied, Timestamp(time), Offset(from), 1 << 20).await.unwrap();
+                assert_eq!(at.map(|at| at.offset.0), found, "{time}");
+            }
+        }
+    });
+}
+
+#[test]
+fn a_copy_without_its_manifest_is_none() {
+    run(async {
+        let scratch = Scratch::new("stores");
+        let (store, reader) = open(StoreSettings::folder(&*scratch));
+        let (copied, file, indexes) = segment(0, 3, b"v");
+        let of = (&*copied.place, &*copied.segment);
+        store.put(of, &file, &indexes, u64::MAX).await.unwrap();
+        let names: Vec<String> = store.list().await.unwrap().into_iter().map(|(name, _)| name).collect();
+        assert_eq!(names.len(), 3, "{names:?}");
+        let manifest = names.iter().find(|name| name.ends_with("rsm-manifest")).unwrap();
+        std::fs::remove_file(scratch.join(manifest)).unwrap();
+        // A node that is killed leaves a file whose name is not given yet.
+        std::fs::write(scratch.join(format!("{manifest}#1")), b"{").unwrap();
+        let read = reader.read(&copied, Offset(0), 1000, true).await;
+        assert!(matches!(read, Err(Fault::Gone(_))), "{read:?}");
+        store.delete(of.0, of.1).await.unwrap();
+        store.delete(of.0, of.1).await.unwrap();
+        assert!(store.list().await.unwrap().is_empty());
+        assert!(!scratch.join(format!("{manifest}#1")).exists());
+    });
+}
+
+/// A read used to fail as a whole when any of its chunks failed. A consumer of a store with occasional faults then
+/// stood still (found by the simulator).
+#[test]
+fn a_read_gives_the_batches_before_a_chunk_that_fails() {
+    run(async {
+        let scratch = Scratch::new("stores");
+        let (store, reader) = open(StoreSettings { chunk_bytes: 100, ..StoreSettings::folder(&*scratch) });
+        let (copied, file, indexes) = segment(0, 20, b"some value");
+        store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+        let object = tiers::layout::object_key("", &copied.place, &copied.segment, tiers::layout::LOG);
+        std::fs::write(scratch.join(object), &file.0[..1_000]).unwrap();
+        assert_eq!(reader.read(&copied, Offset(0), 1 << 20, true).await.unwrap().len(), 1_000);
+        let batch_that_is_cut = 1_000 / (file.0.len() / 20);
+        let next = reader.read(&copied, Offset(2 * batch_that_is_cut as i64), 1 << 20, true).await;
+        assert!(next.is_err(), "the read that gets nowhere tells of the fault: {next:?}");
+    });
+}
+
+/// A disk that fails leaves no whole copy.
+#[test]
+fn a_segment_that_cannot_be_read_is_not_copied() {
+    struct Broken;
+    impl Source for Broken {
+        fn read_at(&self, _: u64, _: &mut [u8]) -> io::Result<usize> {
+            Err(io::Error::other("the disk is gone"))
+        }
+    }
+    run(async {
+        let scratch = Scratch::new("stores");
+        let (store, _) = open(StoreSettings::folder(&*scratch));
+        let (copied, _, indexes) = segment(0, 3, b"v");
+        let put = store.put((&copied.place, &copied.segment), &Broken, &indexes, u64::MAX).await;
+        assert!(put.unwrap_err().to_string().contains("the disk is gone"));
+        assert!(store.list().await.unwrap().is_empty());
+    });
+}
+
+#[test]
+fn the_cache_is_bounded_while_much_is_read() {
+    run(async {
+        let scratch = Scratch::new("stores");
+        let settings = StoreSettings {
+            chunk_bytes: 1000,
+            cache_bytes: 5000,
+            read_ahead_bytes: 2000,
+            ..StoreSettings::folder(&*scratch)
+        };
+        let (store, reader) = open(settings);
+        let (copied, file, indexes) = segment(0, 200, &[7; 100]);
+        store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+        let mut read = 0;
+        for offset in (0..400).step_by(4) {
+            read += reader.read(&copied, Offset(offset), file.0.len() / 100, true).await.unwrap().len();
+            assert!(reader.cached_bytes() <= 5000);
+        }
+        assert_eq!(read, file.0.len());
+    });
+}
+
+#[test]
+fn one_reader_of_many_segments_fills_a_third_of_the_cache() {
+    run(async {
+        let scratch = Scratch::new("stores");
+        let (chunk_bytes, cache_bytes, read_ahead_bytes) = (4_000, 72_000, 8_000);
+        let (store, reader) =
+            open(StoreSettings { chunk_bytes, cache_bytes, read_ahead_bytes, ..StoreSettings::folder(&*scratch) });
+        for (first, batches_a_fetch) in (0..1_000).step_by(40).zip([1, 5].into_iter().cycle()) {
+            let (copied, file, indexes) = segment(first, 20, &[7; 500]);
+            store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+            for offset in (first..first + 40).step_by(2 * batches_a_fetch) {
+                reader.read(&copied, Offset(offset), file.0.len() / 20 * batches_a_fetch, true).await.unwrap();
+                assert!(reader.cached_bytes() <= cache_bytes / 3 + 4_000, "{} at {offset}", reader.cached_bytes());
+            }
+        }
+    });
+}
+
+/// Aiven's plug-in has written them for Apache Kafka.
+#[test]
+fn objects_of_the_plug_in_are_read() {
+    let vectors = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../remote-log/testdata");
+    let source = std::fs::read(vectors.join("source/segment.log")).unwrap();
+    let (mut copied, ..) = segment(0, 50, b"");
+    copied.place = Arc::new(Place { topic: "ledger".to_owned(), topic_id: Uuid(9), partition: 0 });
+    run(async {
+        for variant in ["plain", "one-chunk", "zstd", "aes", "zstd-aes"] {
+            let scratch = Scratch::new("stores");
+            let encryption = Some(keys("key-1", None));
+            let (_, reader) = open(StoreSettings { encryption, ..StoreSettings::folder(&*scratch) });
+            for suffix in tiers::layout::SUFFIXES {
+                let to = scratch.join(tiers::layout::object_key("", &copied.place, &copied.segment, suffix));
+                std::fs::create_dir_all(to.parent().unwrap()).unwrap();
+                std::fs::copy(vectors.join(variant).join(format!("segment.{suffix}")), to).unwrap();
+            }
+            let records = reader.read(&copied, Offset(0), source.len(), true).await.unwrap();
+            let mut read = vec![0; records.len()];
+            assert_eq!(records.read_at(0, &mut read), source.len());
+            assert_eq!(read, source, "{variant}");
+        }
+    });
+}
+
+/// The key pair of the plug-in's objects, under this name.
+fn keys(id: &str, active: Option<&str>) -> EncryptionSettings {
+    let vectors = std::path::Path::new(env!("CARGO_MANIFEST_DIR")).join("../remote-log/testdata");
+    let [public, private] = ["public", "private"].map(|which| vectors.join(format!("test-only-{which}.pem")));
+    let pairs = vec![KeyFiles { id: id.to_owned(), public, private }];
+    EncryptionSettings { active: active.map(str::to_owned), pairs }
+}
+
+#[test]
+fn encrypted_copies_are_read_with_their_key_pair_only() {
+    run(async {
+        for compresses in [false, true] {
+            let scratch = Scratch::new("stores");
+            let with = |encryption| {
+                let settings = StoreSettings { chunk_bytes: 1000, compresses, ..StoreSettings::folder(&*scratch) };
+                open(StoreSettings { encryption, ..settings })
+            };
+            let (store, reader) = with(Some(keys("new", Some("new"))));
+            let (copied, file, indexes) = segment(0, 50, b"a secret of ours");
+            store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
+            let records = reader.read(&copied, Offset(0), file.0.len(), true).await.unwrap();
+            let mut read = vec![0; records.len()];
+            assert_eq!(records.read_at(0, &mut read), file.0.len());
+            assert_eq!(read, file.0);
+            for (name, _) in store.list().await.unwrap() {
+                let stored = std::fs::read(scratch.join(&name)).unwrap();
+                assert!(!stored.windows(8).any(|bytes| bytes == b"a secret"), "{name} is not encrypted");
+            }
+            for others in [None, Some(keys("old", None))] {
+                let refused = with(others).1.read(&copied, Offset(0), 1000, true).await.unwrap_err();
+                assert!(refused.to_string().contains("encrypted with key new"), "{refused}");
+            }
+            let log = store.list().await.unwrap().into_iter().find(|(name, _)| name.ends_with("log")).unwrap().0;
+            let mut damaged = std::fs::read(scratch.join(&log)).unwrap();
+            damaged[40] ^= 1;
+            std::fs::write(scratch.join(&log), damaged).unwrap();
+            let refused = with(Some(keys("new", None))).1.read(&copied, Offset(0), 1000, true).await.unwrap_err();
+            assert!(refused.to_string().contains("not what was encrypted"), "{refused}");
+        }
+    });
+}
