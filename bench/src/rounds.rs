@@ -2,11 +2,11 @@
 
 use crate::figures::{Contest, Measure, Row};
 use crate::options::Options;
-use base::SeededRng;
 use conformance::fault::{During, Fault};
 use conformance::process::now;
 use std::rc::Rc;
 use std::time::Duration;
+use types::SeededRng;
 
 /// A contestant may take so many times the length of all rounds.
 const PATIENCE: f64 = 3.0;

@@ -2,7 +2,7 @@
 
 use crate::heap::bounded;
 use crate::take::Take;
-use group::{Record, embedded};
+use group_coordinator::{Record, embedded};
 
 /// Keys and values in turn, each after its length; a value may be a tombstone.
 pub fn coordinator(data: &[u8]) {

@@ -2,14 +2,14 @@
 
 use crate::heap::bounded;
 use crate::take::Take;
-use base::Offset;
-use raft::{ElectionState, QuorumStateVersion, SnapshotId};
-use std::path::Path;
-use std::sync::Arc;
-use storage::{
+use partition_log::{
     Disk, FaultyMemDisk, LeaderEpochs, MetaProperties, OffsetCheckpoint, OffsetEntry, OpenMode, ProducerStates,
     TimeEntry, TxnEntry, offset_of_file, parse_partition_dir,
 };
+use raft::{ElectionState, QuorumStateVersion, SnapshotId};
+use std::path::Path;
+use std::sync::Arc;
+use types::Offset;
 
 /// Index entries and producer snapshots.
 pub fn indexes(data: &[u8]) {

@@ -2,17 +2,17 @@
 
 use crate::heap::bounded;
 use crate::take::Take;
+use auth::{
+    Accounts, BearerRules, BearerToken, KeySet, Mechanism, ScramCredential, ScramHash, Secret, ServerLogin, Step,
+};
 use base64::Engine;
 use base64::prelude::BASE64_URL_SAFE_NO_PAD;
 use http_server::{Request, Response};
-use postgres::{Handshake, Progress};
+use pgwire::{Handshake, Progress};
 use ring::rand::SystemRandom;
 use ring::signature::{ECDSA_P256_SHA256_FIXED_SIGNING, EcdsaKeyPair, KeyPair};
-use schemas::registry::State;
-use schemas::rest::Needed;
-use security::{
-    Accounts, BearerRules, BearerToken, KeySet, Mechanism, ScramCredential, ScramHash, Secret, ServerLogin, Step,
-};
+use schema_formats::registry::State;
+use schema_formats::rest::Needed;
 use std::io::Cursor;
 use std::sync::LazyLock;
 
@@ -103,7 +103,7 @@ pub fn jwt(data: &[u8]) {
         }
         let forged = token(&take.0[..take.0.len().min(64)]);
         assert!(rules.check(&forged, keys, NOW_MS).is_err(), "a forged token is accepted");
-        drop(security::claimed_user(&forged, "sub"));
+        drop(auth::claimed_user(&forged, "sub"));
         drop(KeySet::parse(take.0).map(|other| rules.check(&forged, &other, NOW_MS)));
     });
 }
@@ -126,7 +126,7 @@ pub fn postgres_startup(data: &[u8]) {
 pub fn http(data: &[u8]) {
     let answer = async |mut request: Request| {
         let (path, query, accept) = (&request.path, &request.query, request.accept());
-        let head = schemas::rest::Request { method: &request.method, path, query, accept, ..Default::default() };
+        let head = schema_formats::rest::Request { method: &request.method, path, query, accept, ..Default::default() };
         drop((request.cookie("session"), request.base("localhost"), Needed::for_path(&State::default(), &head)));
         match (request.credentials(), request.body().await) {
             (Err(response), _) | (_, Err(response)) => response,

@@ -2,7 +2,7 @@
 //! gives the same input, so that the same tree passes or fails the same. Coverage is not looked at: that is what
 //! `fuzz/fuzz_targets` is for.
 
-use base::SeededRng;
+use types::SeededRng;
 
 /// The longest input, in bytes: a target treats longer ones alike.
 const INPUT_BYTES_MAX: usize = 16 * 1024;

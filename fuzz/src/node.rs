@@ -6,9 +6,9 @@
 
 use crate::heap::bounded;
 use crate::take::Take;
-use base::{Clock, Monotonic, NodeId, Timestamp, Uuid};
 use config::{NodeConfig, Properties};
-use net::{Address, Answered, Gone, Outbound, PeerError, Peers, Reply, Watch};
+use network::{Address, Answered, Gone, Outbound, PeerError, Peers, Reply, Watch};
+use partition_log::{FaultyMemDisk, MetaProperties};
 use protocol::metadata_record::MetadataRecord;
 use record::control::{Voter, VoterEndpoint, Voters};
 use server::{Environment, InTurn, Lanes, Network, SteppedNode};
@@ -18,7 +18,7 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 use std::task::{Context, Waker};
-use storage::{FaultyMemDisk, MetaProperties};
+use types::{Clock, Monotonic, NodeId, Timestamp, Uuid};
 
 /// Frames of one input.
 const FRAMES_MAX: usize = 24;
@@ -84,7 +84,7 @@ pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Envi
         workers: Arc::new(InTurn),
         lanes: Some(Lanes::shared(&(Arc::new(Unreachable) as Arc<dyn Peers>))),
         tiers: None,
-        write_ahead_bytes: storage::AREA_BYTES,
+        write_ahead_bytes: partition_log::AREA_BYTES,
         seed: 7,
         left_out: Default::default(),
         release_memory: |_| {},
@@ -92,7 +92,7 @@ pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Envi
 }
 
 /// Waits for the response to a request; `None` if there is none.
-pub(crate) async fn response(mut reply: Reply) -> Option<net::Outgoing> {
+pub(crate) async fn response(mut reply: Reply) -> Option<network::Outgoing> {
     loop {
         reply = match reply {
             Reply::Undecided(undecided) => undecided.await,
@@ -105,11 +105,11 @@ pub(crate) async fn response(mut reply: Reply) -> Option<net::Outgoing> {
 
 fn run(mut take: Take<'_>) {
     let (disk, clock) = (FaultyMemDisk::new(1), Arc::default());
-    format(&disk, &quorum::first_levels(metadata::MetadataVersion::LATEST));
+    format(&disk, &raft_runtime::first_levels(metadata::MetadataVersion::LATEST));
     let mut node = SteppedNode::start(configuration(), &environment(&disk, &clock)).expect("the node starts");
     let address = "127.0.0.1:4242".parse().expect("an address");
     let mut connection = node.connect(address);
-    let mut waiting: Vec<Pin<Box<dyn Future<Output = Option<net::Outgoing>>>>> = Vec::new();
+    let mut waiting: Vec<Pin<Box<dyn Future<Output = Option<network::Outgoing>>>>> = Vec::new();
     for _ in 0..FRAMES_MAX {
         if take.is_empty() {
             break;
@@ -174,7 +174,7 @@ pub(crate) fn format(disk: &FaultyMemDisk, levels: &[(MetadataRecord<'static>, i
         Voter { node: NodeId(1), directory_id, endpoints: vec![endpoint], kraft_version_min: 0, kraft_version_max: 1 };
     let now = Timestamp(START_MS as i64);
     let voters = Voters { voters: vec![voter] };
-    quorum::write_bootstrap(disk, Path::new(DIR), now, levels, Some(&voters)).expect("this disk does not fail");
+    raft_runtime::write_bootstrap(disk, Path::new(DIR), now, levels, Some(&voters)).expect("this disk does not fail");
     let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id) };
     meta.store(disk, Path::new(DIR)).expect("this disk does not fail");
 }

@@ -2,7 +2,6 @@
 
 use crate::heap::bounded;
 use crate::take::Take;
-use base::{LeaderEpoch, Offset, Timestamp};
 use record::control::ControlRecord;
 use record::{
     BATCH_OVERHEAD, BatchHeader, BatchView, Batches, Codec, Compression, DECOMPRESSED_BATCH_BYTES_MAX, ProducePolicy,
@@ -10,6 +9,7 @@ use record::{
 };
 use std::cell::RefCell;
 use std::ops::ControlFlow;
+use types::{LeaderEpoch, Offset, Timestamp};
 
 /// One block of lz4 or snappy, whatever the batch: the largest that their formats have.
 const BLOCK: usize = 4 << 20;
@@ -83,8 +83,8 @@ pub fn payload(data: &[u8]) {
         last_offset_delta: count - 1,
         base_timestamp: Timestamp(1_700_000_000_000),
         max_timestamp: Timestamp(1_700_000_000_000),
-        producer_id: base::ProducerId(-1),
-        producer_epoch: base::ProducerEpoch(-1),
+        producer_id: types::ProducerId(-1),
+        producer_epoch: types::ProducerEpoch(-1),
         base_sequence: -1,
         record_count: count,
     };

@@ -1,5 +1,5 @@
-//! Recovery of a log: one of the partitions that Kafka wrote (`crates/storage/partition-log/tests/golden`), edited, is opened as
-//! after a crash or after a clean stop.
+//! Recovery of a log: one of the partitions that Kafka wrote (`crates/storage/partition-log/tests/golden`), edited, is
+//! opened as after a crash or after a clean stop.
 //!
 //! A log that opens can be read to its end, appended to and opened again. Opening it again finds the same end and
 //! changes nothing.
@@ -8,12 +8,12 @@ use crate::files::{shared, write};
 use crate::heap::bounded;
 use crate::records::mend;
 use crate::take::Take;
-use base::{LeaderEpoch, Offset, Timestamp};
+use partition_log::{Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, Recovery, offset_of_file};
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::OnceLock;
-use storage::{Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, Recovery, offset_of_file};
+use types::{LeaderEpoch, Offset, Timestamp};
 
 /// Edits of one input.
 const EDITS_MAX: usize = 12;
@@ -39,7 +39,8 @@ fn partitions() -> &'static [Files] {
 }
 
 fn read(partition: &str) -> Files {
-    let golden = Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/storage/partition-log/tests/golden/data").join(partition);
+    let golden =
+        Path::new(env!("CARGO_MANIFEST_DIR")).join("../crates/storage/partition-log/tests/golden/data").join(partition);
     let entries = std::fs::read_dir(&golden).expect("Kafka's partitions are checked in");
     let mut files = Files::new();
     for entry in entries.map(|entry| entry.expect("a folder can be listed")) {

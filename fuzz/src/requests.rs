@@ -11,10 +11,10 @@ mod wire;
 use crate::heap::bounded;
 use crate::node::{CLUSTER_ID, DIR, DIRECTORY_ID, InputClock, environment, format};
 use crate::take::Take;
-use base::{Clock, SeededRng, Uuid};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
-use net::{Outgoing, Reply};
+use network::{Outgoing, Reply};
+use partition_log::{FaultyMemDisk, MetaProperties};
 use protocol::ApiKey;
 use schema::MESSAGES;
 use server::{SteppedConnection, SteppedNode};
@@ -23,8 +23,8 @@ use std::pin::Pin;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use storage::{FaultyMemDisk, MetaProperties};
 use tokio::runtime::Runtime;
+use types::{Clock, SeededRng, Uuid};
 use values::{Known, Values};
 use wire::Format;
 
@@ -129,16 +129,16 @@ impl<'a> Run<'a> {
         let (oldest, latest) = (MetadataVersion::MINIMUM.level(), MetadataVersion::LATEST.level());
         let level = if rng.below(4) == 0 { oldest + rng.below((latest - oldest + 1) as u64) as i16 } else { latest };
         let version = MetadataVersion::from_level(level).expect("a supported level");
-        let mut levels = vec![quorum::feature_level(metadata::METADATA_VERSION, level)];
+        let mut levels = vec![raft_runtime::feature_level(metadata::METADATA_VERSION, level)];
         for (name, default) in version.first_features() {
             let level = if rng.below(6) == 0 { rng.below(default as u64 + 1) as i16 } else { default };
-            levels.extend((level > 0).then(|| quorum::feature_level(name, level)));
+            levels.extend((level > 0).then(|| raft_runtime::feature_level(name, level)));
         }
         let disk = FaultyMemDisk::new(rng.next_u64());
         format(&disk, &levels);
         if version.has_directories() {
             let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(Uuid(666)) };
-            storage::Disk::create_dir(&disk, Path::new(SECOND_DIR)).expect("this disk does not fail");
+            partition_log::Disk::create_dir(&disk, Path::new(SECOND_DIR)).expect("this disk does not fail");
             meta.store(&disk, Path::new(SECOND_DIR)).expect("this disk does not fail");
         }
         let has_authorizer = rng.below(2) == 0;

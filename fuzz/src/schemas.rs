@@ -2,12 +2,12 @@
 
 use crate::heap::bounded;
 use crate::take::Take;
-use base::Timestamp;
-use schemas::avro::Form;
-use schemas::registry::State;
-use schemas::rest::{Outcome, Request, respond};
-use schemas::{Roles, Schema, SchemaType};
+use schema_formats::avro::Form;
+use schema_formats::registry::State;
+use schema_formats::rest::{Outcome, Request, respond};
+use schema_formats::{Roles, Schema, SchemaType};
 use std::sync::LazyLock;
+use types::Timestamp;
 
 const KINDS: [SchemaType; 3] = [SchemaType::Avro, SchemaType::Json, SchemaType::Protobuf];
 /// A schema in memory, for each byte of its text.

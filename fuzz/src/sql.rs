@@ -1,8 +1,8 @@
 //! Both SQL dialects, and the Postgres protocol after authentication.
 
 use crate::heap::bounded;
-use postgres::{Catalog, Column, Connection, Datum, Demand, Handshake, Kind, Progress, Query, Relation};
-use sql::Outcome;
+use pgwire::{Catalog, Column, Connection, Datum, Demand, Handshake, Kind, Progress, Query, Relation};
+use sql_planner::Outcome;
 use std::sync::LazyLock;
 
 /// The memory that a statement's syntax tree and plan may take for each of its bytes.
@@ -15,9 +15,9 @@ const STACK_BYTES: usize = 8 << 20;
 /// A script in the streaming dialect. Every declaration that it creates must be readable again, because it is stored.
 pub fn sql(data: &[u8]) {
     let Ok(script) = std::str::from_utf8(data) else { return };
-    let mut catalog = sql::Catalog::new(|| 0);
+    let mut catalog = sql_planner::Catalog::new(|| 0);
     bounded(data.len(), PER_BYTE * data.len(), || {
-        for (_, statement) in sql::statements(script) {
+        for (_, statement) in sql_planner::statements(script) {
             match catalog.execute(statement) {
                 Ok(Outcome::Persistent(query)) => drop(query.layout()),
                 Ok(_) => {}
@@ -25,7 +25,7 @@ pub fn sql(data: &[u8]) {
             }
         }
         for declaration in catalog.sources().map(|source| source.declaration()) {
-            let restored = sql::Catalog::new(|| 0).restore(&declaration);
+            let restored = sql_planner::Catalog::new(|| 0).restore(&declaration);
             assert!(restored.is_ok(), "{declaration}: {:?}", restored.err());
         }
     });
@@ -53,7 +53,7 @@ pub fn postgres_sql(data: &[u8]) {
         let rides = vec![ride(1), ride(i64::MAX), ride(i64::MIN), vec![Datum::Null; 3]];
         let Ok(rows) = query.run(&CATALOG, vec![rides; query.scans().len()]) else { return };
         let columns: Vec<Column> = query.columns().into_iter().map(|(name, kind)| Column { name, kind }).collect();
-        for format in [postgres::CopyFormat::Text, postgres::CopyFormat::Binary] {
+        for format in [pgwire::CopyFormat::Text, pgwire::CopyFormat::Binary] {
             connection().copy(&columns, &rows, format);
         }
     };

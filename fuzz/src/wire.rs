@@ -2,7 +2,7 @@
 
 use crate::heap::bounded;
 use crate::take::Take;
-use codecs::{CODECS, Codec};
+use codec_table::{CODECS, Codec};
 use protocol::ApiKey;
 use protocol::frame::decode_request_header;
 use protocol::wire::Reader;

@@ -6,15 +6,15 @@
 use crate::files::{shared, write};
 use crate::heap::bounded;
 use crate::take::Take;
-use base::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
+use partition_log::{
+    Disk, FaultyMemDisk, Log, LogConfig, LogOptions, PASSED_BY_FILE, SyncTicket, WRITE_AHEAD_FILE, WriteAhead, commit,
+    offset_of_file, replay,
+};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch, crc32c};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
-use storage::{
-    Disk, FaultyMemDisk, Log, LogConfig, LogOptions, PASSED_BY_FILE, SyncTicket, WRITE_AHEAD_FILE, WriteAhead, commit,
-    offset_of_file, replay,
-};
+use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
 const ROOT: &str = "/d";
 /// More than are synced one by one.

@@ -20,7 +20,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     } else {
         process::run(root, &["cargo", "build", "--profile", FAST_PROFILE, "--package", "bench"])?;
         if measures {
-            process::run(root, &["cargo", "build", "--profile", RELEASE, "--package", "cli"])?;
+            process::run(root, &["cargo", "build", "--profile", RELEASE, "--package", "thalweg"])?;
         }
         command(root, FAST_PROFILE, RELEASE)
     };

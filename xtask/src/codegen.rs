@@ -1,5 +1,5 @@
-//! Writes `crates/common/protocol/src/messages` from `wire-protocol/`: one readable file a message, the module list and the API
-//! table; and the table of all messages in `crates/testing/codec-table`.
+//! Writes `crates/common/protocol/src/messages` from `wire-protocol/`: one readable file a message, the module list and
+//! the API table; and the table of all messages in `crates/testing/codec-table`.
 //!
 //! With `--check` nothing is written; a file that differs from what would be written is an error, so that generated
 //! code can neither be stale nor edited by hand.

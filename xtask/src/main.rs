@@ -56,7 +56,8 @@ fn main() -> ExitCode {
 
 /// Runs the simulator, whose arguments are its own.
 fn simulate(args: &[String]) -> Result<(), String> {
-    let mut command = vec!["cargo", "run", "--quiet", "--profile", suite::FAST_PROFILE, "--package", "sim", "--"];
+    let mut command =
+        vec!["cargo", "run", "--quiet", "--profile", suite::FAST_PROFILE, "--package", "thalweg-simulator", "--"];
     command.extend(args.iter().map(String::as_str));
     process::run(&root(), &command)
 }

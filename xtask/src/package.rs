@@ -68,7 +68,7 @@ fn compile(root: &Path, target: &str) -> Result<PathBuf, String> {
     if !installed.lines().any(|known| known == target) {
         process::run(root, &["rustup", "target", "add", target])?;
     }
-    let build = ["cargo", "zigbuild", "--release", "--locked", "--package", "cli", "--target", target];
+    let build = ["cargo", "zigbuild", "--release", "--locked", "--package", "thalweg", "--target", target];
     if process::works(root, &["cargo", "zigbuild", "--version"]) {
         process::run(root, &build)?;
     } else {

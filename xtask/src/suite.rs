@@ -17,7 +17,7 @@ pub(crate) const FAST_PROFILE: &str = "release-lite";
 /// The node and all that drives it. Every optimised build names the same packages, because features depend on what is
 /// built together: with others, most crates would be compiled again.
 const PACKAGES: [&str; 8] =
-    ["--package", "cli", "--package", "conformance", "--package", "crash", "--package", "bench"];
+    ["--package", "thalweg", "--package", "conformance", "--package", "crash", "--package", "bench"];
 
 /// This scenario runs one of the crates' own tests, so it comes after them. Any earlier, it would spend its deadline
 /// waiting for the compiler.
@@ -79,13 +79,18 @@ fn fetch_peers(steps: &Steps<'_>) -> Result<(), String> {
 
 /// The tests of all crates, but for those of [`optimised`].
 fn workspace(steps: &Steps<'_>) {
-    cargo_test(steps, "workspace", &["cargo", "test", "--workspace", "--exclude", "sim", "--exclude", "fuzz"], &[]);
+    cargo_test(
+        steps,
+        "workspace",
+        &["cargo", "test", "--workspace", "--exclude", "thalweg-simulator", "--exclude", "fuzz"],
+        &[],
+    );
 }
 
 /// The tests of `sim` and `fuzz`, which would run for minutes unless they are optimised: `files` is one of their
 /// files or `*`, and `names` are parts of the names of tests. They have no deadlines, so they get a low priority.
 fn optimised(steps: &Steps<'_>, step: &str, files: &str, names: &[&str]) {
-    let chosen = ["--profile", PROFILE, "--package", "sim", "--package", "fuzz", "--test", files];
+    let chosen = ["--profile", PROFILE, "--package", "thalweg-simulator", "--package", "fuzz", "--test", files];
     cargo_test(steps, step, &[&["nice", "-n", "10", "cargo", "test"], &chosen[..], &PACKAGES].concat(), names);
 }
 

@@ -75,7 +75,8 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     findings.extend(prose::check(&files, allowed));
     findings.extend(docs::check(&files, &|path| root.join(path).exists()));
     if let Err(stale) = crate::codegen::run(root, true) {
-        findings.push(Finding::new("crates/common/protocol/src/messages", format!("{stale}; run `cargo xtask codegen`")));
+        findings
+            .push(Finding::new("crates/common/protocol/src/messages", format!("{stale}; run `cargo xtask codegen`")));
     }
     report(&findings, files.len())
 }

@@ -4,11 +4,11 @@
 use crate::load::bystander::pause;
 use conformance::fault::{During, Fault};
 use conformance::process::now;
+use partition_log::{Disk, OpenMode, RealDisk};
 use std::io::Read;
 use std::net::{TcpListener, TcpStream};
 use std::path::Path;
 use std::time::Duration;
-use storage::{Disk, OpenMode, RealDisk};
 
 /// Bytes that are written back at a time. With fewer the disk does not reach a follower's rate.
 const SLICE_BYTES: usize = 256 << 10;

@@ -6,7 +6,6 @@
 
 use crate::connection::{UNPACED, connect};
 use crate::load::counts::{Counts, Until};
-use base::Timestamp;
 use conformance::fault::{During, Fault};
 use conformance::process::now;
 use record::{BatchView, ProducePolicy, Scratch, TimestampType};
@@ -15,6 +14,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpListener, TcpStream};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
+use types::Timestamp;
 
 /// Takes uncompressed batches of up to 1 MiB, whatever their timestamps are.
 const POLICY: ProducePolicy = ProducePolicy {

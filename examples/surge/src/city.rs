@@ -1,7 +1,7 @@
 //! A made-up city: drivers who wander, and passengers who crowd around a place that moves.
 
 use crate::{Driver, Ride};
-use base::SeededRng;
+use types::SeededRng;
 
 const CENTRE: (f64, f64) = (52.52, 13.40);
 /// Degrees between the centre and the outskirts.

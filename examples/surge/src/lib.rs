@@ -9,7 +9,7 @@ pub use city::{City, Event};
 use serde::{Deserialize, Serialize};
 use std::time::Duration;
 use streams::Json;
-use streams::topology::{StreamsBuilder, TimeWindows, Windowed};
+use streams::dsl::{StreamsBuilder, TimeWindows, Windowed};
 
 /// The same in SQL: each query writes a topic that the next one reads.
 pub const SQL: &str = include_str!("surge.sql");
@@ -85,7 +85,7 @@ pub fn surge(builder: &StreamsBuilder) {
 #[cfg(test)]
 mod tests {
     use super::{Driver, Json, Price, Ride, surge};
-    use streams::topology::{TestDriver, Topology};
+    use streams::dsl::{TestDriver, Topology};
 
     #[test]
     fn the_book_shows_the_same_statements() {

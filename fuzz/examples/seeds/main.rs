@@ -6,15 +6,15 @@ mod node;
 mod schemas;
 mod services;
 
-use base::{LeaderEpoch, Offset, Timestamp};
-use codecs::CODECS;
-use group::Record;
+use codec_table::CODECS;
+use group_coordinator::Record;
 use protocol::ApiKey;
 use protocol::metadata_record::MetadataRecord;
 use raft::{SnapshotId, SnapshotWriter};
 use record::{BatchHeader, Codec};
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
+use types::{LeaderEpoch, Offset, Timestamp};
 
 /// Longer inputs are left out: a fuzzer mutates short ones better.
 const SEED_BYTES_MAX: usize = 2_500;

@@ -47,7 +47,7 @@ fn create() -> Vec<u8> {
 fn produce(acks: i16) -> Vec<u8> {
     let mut batch = BatchBuilder::new(BatchOptions::default());
     for value in [&b"a"[..], b"b"] {
-        let timestamp = base::Timestamp(1_750_000_000_000);
+        let timestamp = types::Timestamp(1_750_000_000_000);
         batch.append(&NewRecord { timestamp, key: Some(b"k"), value: Some(value), headers: &[] });
     }
     let records = Records::Bytes(batch.build().into());

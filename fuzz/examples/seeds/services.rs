@@ -53,7 +53,7 @@ pub(super) fn add(seeds: &mut Seeds) {
     let statements = |case: &str| case.lines().filter(|line| line.starts_with(char::is_alphabetic)).collect::<String>();
     let cases = scripts.iter().flat_map(|script| script.split("\n\n")).map(statements);
     seeds.insert("sql", cases.filter(|case| (1..600).contains(&case.len())).map(String::into_bytes).collect());
-    let mut rng = base::SeededRng::new(1);
+    let mut rng = types::SeededRng::new(1);
     seeds.insert(
         "requests",
         (0..8)

@@ -39,8 +39,9 @@ pub(super) struct Message {
 
 /// All messages, by name.
 pub(super) static MESSAGES: LazyLock<BTreeMap<&str, Message>> = LazyLock::new(|| {
-    let lines =
-        include_str!("../../../wire-protocol/rpc.txt").lines().filter(|line| !line.is_empty() && !line.starts_with('#'));
+    let lines = include_str!("../../../wire-protocol/rpc.txt")
+        .lines()
+        .filter(|line| !line.is_empty() && !line.starts_with('#'));
     let (mut lines, mut messages) = (lines.peekable(), BTreeMap::new());
     while let Some(head) = lines.next() {
         let words: Vec<&str> = head.split(' ').collect();

@@ -1,10 +1,10 @@
 //! Chooses field values: mostly plausible ones, so that requests pass validation, and sometimes extreme ones.
 
 use super::schema::Field;
-use base::{ErrorCode, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 use metadata::MetadataImage;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
+use types::{ErrorCode, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
 const TOPICS: [&str; 2] = ["a", "b"];
 const SPECIAL_TOPICS: [&str; 5] =
@@ -209,7 +209,7 @@ impl Values<'_> {
         let name = field.name.trim_start_matches("V3AndBelow");
         let small = self.pick(&[0, 0, 0, 1, 1, 2, 3]);
         let or_small = |known: Option<i64>| known.unwrap_or(small);
-        let own_epoch = self.image.broker(base::NodeId(1)).map(|broker| broker.epoch().0);
+        let own_epoch = self.image.broker(types::NodeId(1)).map(|broker| broker.epoch().0);
         match name {
             "ProducerId" | "ProducerEpoch" if self.api == "InitProducerId" && !self.chosen.knows_producer => -1,
             "ProducerId" | "ProducerEpoch" | "SubscriptionId" | "SessionId" => or_small(self.known.number(name)),

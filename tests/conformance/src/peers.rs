@@ -340,5 +340,5 @@ pub fn thalweg() -> Result<PathBuf, Fault> {
     if path.exists() {
         return Ok(path);
     }
-    fail(format!("{} is not built: cargo build --profile driven --package cli", path.display()))
+    fail(format!("{} is not built: cargo build --profile driven --package thalweg", path.display()))
 }

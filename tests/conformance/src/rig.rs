@@ -14,7 +14,7 @@ use std::collections::BTreeSet;
 use std::io::ErrorKind;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use testing::ReservedPort;
+use test_util::ReservedPort;
 
 /// Time that clients, processes and threads have to end when told to, before they count as left behind.
 const GRACE: Duration = Duration::from_secs(30);

@@ -110,7 +110,7 @@ mod tests {
 
     #[test]
     fn a_scenario_is_taken_by_one_process() {
-        let folder = testing::Scratch::new("shared-scenarios");
+        let folder = test_util::Scratch::new("shared-scenarios");
         let share = || Share::of(&folder.display().to_string());
         let take = |share: Share, name| share.take(name).expect("the folder is there");
         assert!(take(share(), "a") && !take(share(), "a") && take(share(), "b"));

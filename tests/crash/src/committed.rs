@@ -56,7 +56,7 @@ fn producer_id(batch: &[u8]) -> i64 {
 mod tests {
     use super::{CONTROL, Seen, TRANSACTIONAL, committed};
     use crate::wire::batch::{Producer, build, seal, value_bytes};
-    use history::Value;
+    use history_checker::Value;
 
     /// Two records, or a marker, of a producer at an offset.
     fn batch(producer: i64, offset: u8, attributes: u8) -> Vec<u8> {

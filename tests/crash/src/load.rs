@@ -18,7 +18,7 @@ use crate::wire::messages;
 use conformance::fault::{During, Fault, ensure, fail};
 use conformance::process::CLIENT_DEADLINE;
 use gate::Gate;
-use history::{Event, Span, Tick};
+use history_checker::{Event, Span, Tick};
 pub use log::{At, read_log};
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};

@@ -6,7 +6,7 @@ use crate::wire::batch::{Producer, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::fault::{Fault, ensure, fail};
-use history::{Acks, Event, Outcome, Span, Tick, Value};
+use history_checker::{Acks, Event, Outcome, Span, Tick, Value};
 
 /// Bytes of a value beyond its name, at most.
 const EXTRA_MAX: u64 = 60;

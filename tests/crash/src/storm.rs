@@ -9,7 +9,7 @@ use crate::rng::Rng;
 use crate::volume::{Cut, Volume};
 use conformance::fault::{During, Fault, fail};
 use conformance::process::{CLIENT_DEADLINE, now};
-use history::{Event, Span, Verdict, check};
+use history_checker::{Event, Span, Verdict, check};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 

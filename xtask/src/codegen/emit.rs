@@ -53,7 +53,7 @@ fn imports(message: &Message) -> String {
         uses.push("crate::wire::Records".into());
     }
     if any(&|kind| *kind == Type::Uuid) {
-        uses.push("base::Uuid".into());
+        uses.push("types::Uuid".into());
     }
     if !message.flexible.is_empty() {
         uses.push("crate::wire::UnknownTags".into());

@@ -47,7 +47,7 @@ pub(super) fn refusing(out: &mut String, response: &Message) {
     let _ = writeln!(
         out,
         "impl crate::wire::Refusing for {}{lifetime} {{
-            fn refusing(refusal: &base::Refusal) -> Self {{
+            fn refusing(refusal: &types::Refusal) -> Self {{
                 let mut response = Self::default();
                 {set}response
             }}
@@ -85,7 +85,7 @@ pub(super) fn method(request: &Message, response: &Message) -> String {
     };
     let version = if body.contains("version ") || body.contains("&version") { "version" } else { "_version" };
     format!(
-        "fn refused(&self, {version}: i16, refusal: &base::Refusal) -> Self::Response<'static> {{
+        "fn refused(&self, {version}: i16, refusal: &types::Refusal) -> Self::Response<'static> {{
             {body}
         }}\n"
     )

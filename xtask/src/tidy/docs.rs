@@ -94,7 +94,8 @@ mod tests {
 
     fn findings(path: &str, text: &str) -> Vec<String> {
         let file = |path: &str, text: &str| SourceFile { path: path.to_owned(), text: text.to_owned() };
-        let files = [file(path, text), file("crates/common/types/src/lib.rs", ""), file("STYLE.md", ""), file("docs/a.md", "")];
+        let files =
+            [file(path, text), file("crates/common/types/src/lib.rs", ""), file("STYLE.md", ""), file("docs/a.md", "")];
         let there = ["crates/common/types", "crates/common/types/src/lib.rs", "STYLE.md", "docs/a.md"];
         check(&files, &|path| there.contains(&path)).into_iter().map(|found| found.what).collect()
     }

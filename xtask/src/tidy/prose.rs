@@ -130,7 +130,13 @@ fn judge(sentence: &[Word<'_>]) -> Vec<Mark> {
 
 /// The crate that a file belongs to, as a folder from the root.
 fn crate_of(path: &str) -> &str {
-    let depth = if path.starts_with("crates/") { 3 } else if path.starts_with("tests/") { 2 } else { 1 };
+    let depth = if path.starts_with("crates/") {
+        3
+    } else if path.starts_with("tests/") {
+        2
+    } else {
+        1
+    };
     path.match_indices('/').nth(depth - 1).map_or(path, |(at, _)| &path[..at])
 }
 
@@ -221,7 +227,7 @@ mod tests {
 
     /// The lines that are marked.
     fn lines(text: &str) -> Vec<usize> {
-        marks(&file("crates/a/src/b.rs", text)).iter().map(|mark| mark.line).collect()
+        marks(&file("crates/g/a/src/b.rs", text)).iter().map(|mark| mark.line).collect()
     }
 
     #[test]
@@ -261,17 +267,17 @@ mod tests {
 
     #[test]
     fn more_than_allowed_breaks_and_fewer_is_a_wish() {
-        let files = [file("crates/a/src/b.rs", BAD), file("crates/a/src/c.rs", BAD)];
+        let files = [file("crates/g/a/src/b.rs", BAD), file("crates/g/a/src/c.rs", BAD)];
         let of = |allowed: &str| check(&files, allowed).iter().map(|finding| finding.wish).collect::<Vec<_>>();
-        assert_eq!((of("crates/a 2\n"), of("crates/a 1\n"), of("")), (vec![], vec![false], vec![false]));
-        assert_eq!((of("crates/a 3\n"), of("crates/a 2\ncrates/gone 1\n")), (vec![true], vec![true]));
+        assert_eq!((of("crates/g/a 2\n"), of("crates/g/a 1\n"), of("")), (vec![], vec![false], vec![false]));
+        assert_eq!((of("crates/g/a 3\n"), of("crates/g/a 2\ncrates/gone 1\n")), (vec![true], vec![true]));
         assert_eq!(of("<<<<<<< conflict\n"), [false]);
     }
 
     #[test]
     fn the_sum_only_falls_though_files_move() {
         let files = [file("crates/new/src/b.rs", BAD), file("fuzz/src/c.rs", BAD)];
-        let text = lower(&files, "crates/a 3\n").expect("it falls");
+        let text = lower(&files, "crates/g/a 3\n").expect("it falls");
         assert!(text.ends_with("\ncrates/new 1\nfuzz 1\n"), "{text}");
         assert_eq!(lower(&files, &text).as_ref(), Ok(&text));
         assert!(lower(&files, "crates/new 1\n").is_err());
@@ -279,7 +285,7 @@ mod tests {
 
     #[test]
     fn a_crate_is_the_folder_that_has_its_manifest() {
-        assert_eq!((crate_of("crates/a/src/b.rs"), crate_of("tests/a/src/b.rs")), ("crates/a", "tests/a"));
+        assert_eq!((crate_of("crates/g/a/src/b.rs"), crate_of("tests/a/src/b.rs")), ("crates/g/a", "tests/a"));
         assert_eq!(crate_of("xtask/src/tidy/rust.rs"), "xtask");
     }
 }

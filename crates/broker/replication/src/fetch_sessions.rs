@@ -7,10 +7,10 @@
 mod awake;
 
 use awake::Awake;
-use base::{ErrorCode, Monotonic, SeededRng, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use types::{ErrorCode, Monotonic, SeededRng, Uuid};
 
 /// The epoch of a request that wants no session, or closes the one that it names.
 const SESSIONLESS: i32 = -1;

@@ -12,8 +12,8 @@
 //! answers many requests while hardly any new ones have come, and gets more time. If it misses a hold and then
 //! has exactly as many requests in flight again, it was only late, and gathering goes on without a pause.
 
-use base::Monotonic;
 use std::time::Duration;
+use types::Monotonic;
 
 /// A hold may last as long as this many rounds. One round after such a hold is about as fast as two that overlap with
 /// the arrival of their requests, and costs half the syncs.

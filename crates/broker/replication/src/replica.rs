@@ -8,7 +8,7 @@
 //!
 //! A node has ten thousand of these, most of them at rest. A partition with one replica needs no memory beside this.
 
-use base::{BrokerEpoch, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal};
+use types::{BrokerEpoch, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal};
 
 /// How far a reader may see.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

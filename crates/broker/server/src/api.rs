@@ -4,7 +4,7 @@
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
-use net::Reply;
+use network::Reply;
 use protocol::wire::{Encode, Response};
 use std::sync::Arc;
 

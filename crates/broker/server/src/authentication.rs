@@ -8,13 +8,13 @@ mod tokens;
 
 use crate::broker::{BROKER_CONFIGS, Broker};
 use arc_swap::ArcSwap;
-use config::{Listener, NodeConfig, SecurityProtocol};
-use metadata::MetadataImage;
-use net::{ClientSecurity, Peer, TlsServer, TlsSettings, UserLogin, random_text};
-use parking_lot::Mutex;
-use security::{
+use auth::{
     Accounts, BearerToken, MappingRules, Mechanism, ScramCredential, ScramHash, Secret, TokenKey, login_module, subject,
 };
+use config::{Listener, NodeConfig, SecurityProtocol};
+use metadata::MetadataImage;
+use network::{ClientSecurity, Peer, TlsServer, TlsSettings, UserLogin, random_text};
+use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

@@ -25,20 +25,19 @@ use crate::request::throttle::Throttle;
 use crate::request::timers::Timers;
 use crate::shares::Shares;
 use crate::tiers::Tiers;
-use base::{Clock, ErrorCode, LeaderEpoch, Monotonic, NodeId, ProducerId, Refusal, SeededRng, TopicPartition, Uuid};
 use config::{
     ConfigEntry, NodeConfig, Overrides, describe_broker, describe_client_metrics, describe_group, describe_topic,
 };
 use controller::ControllerRequest;
-use disks::ColdReads;
-use disks::LogDirHandle;
+use log_dirs::ColdReads;
+use log_dirs::LogDirHandle;
 use metadata::MetadataImage;
-use net::{Address, RequestMemory};
+use network::{Address, RequestMemory};
 use parking_lot::Mutex;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::wire::{Encode, Request, Response};
-use quorum::{Asker, ControllerLink, MetadataQuorum};
+use raft_runtime::{Asker, ControllerLink, MetadataQuorum};
 use replication::FetchSessions;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -47,6 +46,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use telemetry::Metrics;
 use tokio::time::Instant;
+use types::{Clock, ErrorCode, LeaderEpoch, Monotonic, NodeId, ProducerId, Refusal, SeededRng, TopicPartition, Uuid};
 
 /// The client id under which Kafka's own tools may write to internal topics.
 pub(crate) const ADMIN_CLIENT_ID: &str = "__admin_client";

@@ -1,5 +1,5 @@
-//! The shell of the coordinators: hosts one [`Shard`](rsm::Shard) for each partition of an internal topic that this
-//! node leads.
+//! The shell of the coordinators: hosts one [`Shard`](coordinator_core::Shard) for each partition of an internal topic
+//! that this node leads.
 //!
 //! A request locks its shard, lets the machine decide, appends what is staged and goes; its reply comes through a
 //! channel when the partition's high watermark has passed. Nothing here waits for a disk but the coordinator's own
@@ -30,15 +30,15 @@ use crate::partitions::partition::Signal;
 
 use crate::partitions::Partitions;
 use crate::partitions::partition::Partition;
-use base::{Clock, ErrorCode, LeaderEpoch, Monotonic, Refusal, Uuid};
+use coordinator_core::{Effects, Machine, Now, Ticket};
 use host::Host;
 use metadata::{Changes, MetadataImage};
 use parking_lot::RwLock;
-use rsm::{Effects, Machine, Now, Ticket};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
 use tokio::sync::oneshot;
+use types::{Clock, ErrorCode, LeaderEpoch, Monotonic, Refusal, Uuid};
 
 /// A machine that can live on an internal topic.
 pub(crate) trait Hosted: Machine<Record: Send, Reply: Send, Timer: Send, Errand: Send> + Send + 'static {

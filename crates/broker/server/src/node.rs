@@ -29,27 +29,27 @@ use crate::node::metrics_http::Observed;
 use crate::request::audit::Decision;
 use crate::request::living;
 use crate::request::schemas::RecordSchemas;
-use base::{NodeId, Refusal};
+use auth::Mechanism;
 use build::{Built, build};
 use config::{NodeConfig, SecurityProtocol};
-use disks::LogDirHandle;
-use disks::RecoveryProgress;
 use flush::flush_logs;
-use net::{ClientSecurity, ShutdownTrigger, TlsServer, UserLogin};
+use log_dirs::LogDirHandle;
+use log_dirs::RecoveryProgress;
+use network::{ClientSecurity, ShutdownTrigger, TlsServer, UserLogin};
 use observation::Observation;
 use on_demand::OnDemand;
 use parking_lot::{Condvar, Mutex};
+use partition_log::{CleanShutdown, LogError, checkpoint_name};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
-use security::Mechanism;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
-use storage::{CleanShutdown, LogError, checkpoint_name};
 use threads::SHORT_TICK;
 use tokio::sync::oneshot;
+use types::{NodeId, Refusal};
 
 pub(crate) use flush::checkpoint;
 
@@ -96,8 +96,8 @@ pub enum StartError {
     Halted(String),
 }
 
-impl From<storage::DiskError> for StartError {
-    fn from(error: storage::DiskError) -> Self {
+impl From<partition_log::DiskError> for StartError {
+    fn from(error: partition_log::DiskError) -> Self {
         StartError::Log(error.into())
     }
 }
@@ -469,7 +469,7 @@ fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
 
 /// Closes the logs of one log dir with one sync for all of them. Nothing is in its write-ahead file then that is not in
 /// them.
-fn close_logs(broker: &Broker, at: usize, handle: &LogDirHandle) -> Result<(), storage::DiskError> {
+fn close_logs(broker: &Broker, at: usize, handle: &LogDirHandle) -> Result<(), partition_log::DiskError> {
     flush_logs(broker, at, true)?;
     handle.write_ahead.remove()
 }

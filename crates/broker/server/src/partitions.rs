@@ -11,21 +11,21 @@ mod removal;
 use crate::node::environment::LeftOut;
 use crate::partitions::partition::{Checkpoints, Home, Partition, log_config};
 use assignments::Assignments;
-use base::{Clock, NodeId, Offset, SeededRng, TopicPartition, Uuid};
 use config::{Durability, NodeConfig, TopicConfig};
-use disks::LogDirHandle;
+use log_dirs::LogDirHandle;
 use metadata::{Changes, MetadataImage, PartitionRegistration, TopicImage};
 use moves::Moves;
 use opening::Missing;
 use parking_lot::{Mutex, RwLock};
+use partition_log::LogConfig;
 use removal::Renamed;
 use replication::Decision;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use storage::LogConfig;
 use telemetry::TopicTraffic;
+use types::{Clock, NodeId, Offset, SeededRng, TopicPartition, Uuid};
 
 pub(crate) use ahead::Ahead;
 pub(crate) use moves::{Left, REST, has_short_name};
@@ -336,7 +336,7 @@ fn resolve(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (TopicCon
         tracing::error!(topic, %why, "the topic's configs cannot be read: its defaults apply");
         TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("defaults are sound")
     });
-    if metadata::is_internal_topic(topic) || topic == tiers::METADATA_TOPIC {
+    if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
         // Clients build on the offsets that a group has committed, so a crash must not take them back. Segments are
         // removed from the disk once the metadata of tiered storage say that they are copied.
         (resolved.durability, resolved.tiers) = (Durability::Fsync, None);

@@ -11,18 +11,18 @@ mod throttle;
 
 use crate::broker::Broker;
 use crate::partitions::partition::Partition;
-use base::{NodeId, Uuid};
 use config::NodeConfig;
 use copier::{Copier, Line};
 use durable::Commits;
 use in_sync::InSync;
 use metadata::{Changes, MetadataImage};
-use net::{Address, Peers};
+use network::{Address, Peers};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
 use tokio::sync::Notify;
+use types::{NodeId, Uuid};
 
 pub(crate) use durable::Syncs;
 pub(crate) use throttle::{Side, Throttle};

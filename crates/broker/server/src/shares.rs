@@ -16,15 +16,15 @@ pub(crate) use held::{Held, persist};
 pub(crate) use settings::{Defaults, Settings};
 
 use crate::broker::Broker;
-use base::{ErrorCode, Monotonic, NodeId, Refusal};
 use config::NodeConfig;
 use letters::Letters;
 use metadata::{Changes, MetadataImage};
 use parking_lot::{Mutex, MutexGuard};
-use share::{Key, Sessions};
+use share_coordinator::{Key, Sessions};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use types::{ErrorCode, Monotonic, NodeId, Refusal};
 
 /// The share groups of the partitions that this node leads.
 pub(crate) struct Shares {
@@ -111,7 +111,7 @@ impl Shares {
         }
         let of_group: Vec<Arc<Held>> = {
             let partitions = self.partitions.lock();
-            let from = Key { group: Arc::clone(group), topic: base::Uuid::ZERO, partition: i32::MIN };
+            let from = Key { group: Arc::clone(group), topic: types::Uuid::ZERO, partition: i32::MIN };
             partitions.range(from..).take_while(|(key, _)| key.group == *group).map(|(_, held)| held.clone()).collect()
         };
         for held in of_group {

@@ -14,17 +14,17 @@ mod work;
 
 use crate::broker::Broker;
 use crate::partitions::partition::Partition;
-use base::{Monotonic, Offset, Uuid};
 use config::NodeConfig;
 use parking_lot::Mutex;
-use quotas::Bucket;
+use quota::Bucket;
+use remote_log::{Event, Place, RemoteLog, RemoteSegment};
+use remote_storage::{ObjectStore, Reader, Store, StoreSettings};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use stores::{ObjectStore, Reader, Store, StoreSettings};
-use tiers::{Event, Place, RemoteLog, RemoteSegment};
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
+use types::{Monotonic, Offset, Uuid};
 
 pub(crate) use reads::{TieredRecords, Wanted, begin, pause_after_failure, to_send, wait_max};
 pub(crate) use state::StateAfter;
@@ -67,7 +67,7 @@ struct Known {
 impl Known {
     /// Whether all is known that was written of a partition before this node began to read.
     fn is_complete(&self, key: Key) -> bool {
-        self.partitions > 0 && self.complete.contains(&tiers::metadata_partition(key.0, key.1, self.partitions))
+        self.partitions > 0 && self.complete.contains(&remote_log::metadata_partition(key.0, key.1, self.partitions))
     }
 }
 
@@ -150,7 +150,7 @@ impl Tiers {
     fn tell_all(&self, broker: &Broker, metadata_partition: i32) {
         let count = self.known.lock().partitions;
         for (key, partition) in broker.partitions.with_keys() {
-            if tiers::metadata_partition(key.0, key.1, count) == metadata_partition {
+            if remote_log::metadata_partition(key.0, key.1, count) == metadata_partition {
                 self.tell(key, &partition);
             }
         }

@@ -1,5 +1,8 @@
 //! Three nodes in this process, over real sockets: a confirmed record stays when any of them goes.
 
+// The word count example names the library as its users do.
+extern crate streams as thalweg_streams;
+
 mod cluster {
     mod compaction;
     mod controllers;

@@ -9,9 +9,9 @@
 #[expect(dead_code, reason = "what runs a node with threads is for the differential steps")]
 mod node;
 
-use base::{Clock, Monotonic, Timestamp};
 use config::NodeConfig;
-use net::{Outgoing, Reply};
+use network::{Outgoing, Reply};
+use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk};
 use protocol::ApiKey;
 use protocol::frame::encode_request;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -20,17 +20,17 @@ use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsets
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::{Encode, Records};
 use record::{BatchBuilder, BatchOptions, NewRecord};
-use server::{Environment, SteppedConnection, SteppedNode};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::task::{Context, Poll, Waker};
-use storage::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk};
-use testing::Scratch;
+use test_util::Scratch;
+use thalweg_server::{Environment, SteppedConnection, SteppedNode};
+use types::{Clock, Monotonic, Timestamp};
 
 #[global_allocator]
-static ALLOCATOR: allocations::Counting = allocations::Counting;
+static ALLOCATOR: counting_allocator::Counting = counting_allocator::Counting;
 
 /// The real disk, and how often it was asked for anything.
 #[derive(Debug, Default)]
@@ -168,10 +168,10 @@ impl Bench {
     fn cost(&mut self, frame: &[u8]) -> (f64, f64) {
         const REQUESTS: u32 = 200;
         (0..50).for_each(|_| drop(self.answer(frame)));
-        let (allocations, calls) = (allocations::of_this_thread(), self.calls.load(Ordering::Relaxed));
+        let (allocations, calls) = (counting_allocator::of_this_thread(), self.calls.load(Ordering::Relaxed));
         (0..REQUESTS).for_each(|_| drop(self.answer(frame)));
         let each = |count: u64| count as f64 / f64::from(REQUESTS);
-        (each(allocations::of_this_thread() - allocations), each(self.calls.load(Ordering::Relaxed) - calls))
+        (each(counting_allocator::of_this_thread() - allocations), each(self.calls.load(Ordering::Relaxed) - calls))
     }
 }
 
@@ -274,9 +274,9 @@ async fn a_durable_produce_takes_the_lock_of_its_partition_four_times() {
     let mut bench = Bench::start("hot-path-locks", "fsync");
     let frame = produce(-1, 9);
     drop(bench.answer(&frame));
-    let before = server::partition_locks();
+    let before = thalweg_server::partition_locks();
     drop(bench.answer(&frame));
-    assert_eq!(server::partition_locks() - before, 4);
+    assert_eq!(thalweg_server::partition_locks() - before, 4);
 }
 
 /// A look-up by time may decompress gigabytes, and a request may name a thousand partitions. So it gives way after each

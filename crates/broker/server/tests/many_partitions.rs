@@ -9,8 +9,9 @@
 mod node;
 
 use config::NodeConfig;
-use net::{Outgoing, Reply};
+use network::{Outgoing, Reply};
 use parking_lot::{Condvar, Mutex};
+use partition_log::{BoundedDisk, Disk, DiskFile, DiskFileWrapper, DiskWrapper, Entry, OpenMode, RealDisk};
 use protocol::ApiKey;
 use protocol::frame::encode_request;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
@@ -18,18 +19,17 @@ use protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::{Encode, Records};
 use record::{BatchBuilder, BatchOptions, NewRecord};
-use server::{Environment, SteppedConnection, SteppedNode};
 use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, Barrier};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use storage::{BoundedDisk, Disk, DiskFile, DiskFileWrapper, DiskWrapper, Entry, OpenMode, RealDisk};
-use testing::Scratch;
+use test_util::Scratch;
+use thalweg_server::{Environment, SteppedConnection, SteppedNode};
 
 #[global_allocator]
-static ALLOCATOR: allocations::Counting = allocations::Counting;
+static ALLOCATOR: counting_allocator::Counting = counting_allocator::Counting;
 
 /// How often the disk was asked for what.
 #[derive(Debug, Default)]
@@ -281,7 +281,7 @@ fn many_partitions_are_made_stopped_and_found_again(folder: &str) -> [f64; 2] {
     let (mut node, mut connection) = wide.start();
     answer(&mut node, &mut connection, &create("narrow", 1));
     let before = (
-        allocations::live_bytes(),
+        counting_allocator::live_bytes(),
         calls.syncs.load(Ordering::Relaxed),
         calls.of_all(),
         calls.files.load(Ordering::Relaxed),
@@ -289,7 +289,7 @@ fn many_partitions_are_made_stopped_and_found_again(folder: &str) -> [f64; 2] {
     answer(&mut node, &mut connection, &create("wide", PARTITIONS));
     commit(&mut node);
     assert_eq!(node.partitions().len(), PARTITIONS as usize + 1);
-    let made = each(allocations::live_bytes() - before.0);
+    let made = each(counting_allocator::live_bytes() - before.0);
     check("bytes of a new partition", made, 1_300.0);
     check("syncs for all new partitions", (calls.syncs.load(Ordering::Relaxed) - before.1) as f64, 6.0);
     check("calls of the disk for a new partition", each((calls.of_all() - before.2) as i64), 8.1);
@@ -300,9 +300,9 @@ fn many_partitions_are_made_stopped_and_found_again(folder: &str) -> [f64; 2] {
     check("calls of the disk for a partition at a stop", each((calls.of_all() - before) as i64), 0.1);
 
     let before = (calls.of_all(), calls.segment_bytes.load(Ordering::Relaxed));
-    let empty = allocations::live_bytes();
+    let empty = counting_allocator::live_bytes();
     let (node, connection) = wide.start();
-    let found = each(allocations::live_bytes() - empty);
+    let found = each(counting_allocator::live_bytes() - empty);
     // 24 of them say where the log begins in tiered storage, and how far it is copied.
     check("bytes of a partition after a start, with the node's", found, 1_324.0);
     check("calls of the disk for a partition at a start", each((calls.of_all() - before.0) as i64), 7.2);

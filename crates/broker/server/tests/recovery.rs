@@ -22,9 +22,11 @@ mod pipelines;
 #[path = "recovery/waits.rs"]
 mod waits;
 
-use base::{Clock, NodeId, Offset, Timestamp, Uuid};
 use config::{NodeConfig, Properties};
-use net::Reply;
+use network::Reply;
+use partition_log::{
+    Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, MetaProperties, OpenMode, WRITE_AHEAD_FILE,
+};
 use protocol::frame::{decode_response_header, encode_request};
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
@@ -34,18 +36,16 @@ use protocol::metadata_record::MetadataRecord;
 use protocol::wire::{Decode, Encode, Reader, Records, Request};
 use record::control::{Voter, VoterEndpoint, Voters};
 use record::{BatchBuilder, BatchOptions, NewRecord};
-use server::{Environment, InTurn, Network, Node, SteppedConnection, SteppedNode, Workers};
 use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
-use storage::{
-    Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, MetaProperties, OpenMode, WRITE_AHEAD_FILE,
-};
-use testing::{ManualClock, ReservedPort};
+use test_util::{ManualClock, ReservedPort};
+use thalweg_server::{Environment, InTurn, Network, Node, SteppedConnection, SteppedNode, Workers};
 use tokio::time::Instant;
+use types::{Clock, NodeId, Offset, Timestamp, Uuid};
 
 #[path = "recovery/failed_syncs.rs"]
 mod failed_syncs;
@@ -146,9 +146,9 @@ fn format_with(disk: &FaultyMemDisk, dirs: &[&str], more: &[(MetadataRecord<'sta
             };
             let now = Timestamp(1_790_000_000_000);
             let voters = Voters { voters: vec![voter] };
-            let mut records = vec![quorum::feature_level("metadata.version", 33)];
+            let mut records = vec![raft_runtime::feature_level("metadata.version", 33)];
             records.extend_from_slice(more);
-            quorum::write_bootstrap(disk, dir, now, &records, Some(&voters)).expect("the snapshot");
+            raft_runtime::write_bootstrap(disk, dir, now, &records, Some(&voters)).expect("the snapshot");
         }
         let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id) };
         meta.store(disk, dir).expect("meta.properties");
@@ -435,8 +435,8 @@ async fn what_is_known_of_an_older_topic_of_the_same_name_is_not_believed_of_a_n
 #[tokio::test]
 async fn r30_a_new_topic_does_not_inherit_the_high_watermark_of_an_older_one() {
     let noted = |disk: &FaultyMemDisk| {
-        let path = Path::new("/d1").join(storage::checkpoint_name::HIGH_WATERMARK);
-        storage::OffsetCheckpoint::load(disk, &path).expect("it can be read").0.into_values().collect::<Vec<_>>()
+        let path = Path::new("/d1").join(partition_log::checkpoint_name::HIGH_WATERMARK);
+        partition_log::OffsetCheckpoint::load(disk, &path).expect("it can be read").0.into_values().collect::<Vec<_>>()
     };
     for crashes_between in [false, true] {
         let mut disk = FaultyMemDisk::new(1);

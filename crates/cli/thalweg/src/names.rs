@@ -1,9 +1,9 @@
 //! Topics by name or by pattern, wherever a command takes several, and brokers by id.
 
 use crate::output::Failure;
-use base::ErrorCode;
 use client::{Admin, ClusterDescription, TopicMetadata};
 use regex::Regex;
+use types::ErrorCode;
 
 /// Fails unless the cluster has all of these brokers, fenced or not.
 pub(crate) fn brokers(cluster: &ClusterDescription, named: &[i32]) -> Result<(), Failure> {

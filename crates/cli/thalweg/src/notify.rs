@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn systemd_hears_it_at_a_path_and_at_an_abstract_name() {
-        let folder = testing::Scratch::new("notify");
+        let folder = test_util::Scratch::new("notify");
         let path = folder.join("socket");
         let name = format!("thalweg-test-{}", std::process::id());
         let abstract_name = SocketAddr::from_abstract_name(&name).expect("a name");

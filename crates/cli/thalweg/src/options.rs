@@ -3,12 +3,12 @@
 use crate::clusters::Clusters;
 use crate::cmd::storage::{load_properties, resolve_placeholders};
 use crate::output::Failure;
+use auth::Mechanism;
 use clap::{Args, ValueEnum};
 use client::{Client, ClientOptions};
 use config::Properties;
-use net::{ClientSecurity, TlsServer, TlsSettings, UserLogin};
-use registry::{Anonymous, Entrance, Logins};
-use security::Mechanism;
+use network::{ClientSecurity, TlsServer, TlsSettings, UserLogin};
+use schema_registry::{Anonymous, Entrance, Logins};
 use std::path::PathBuf;
 use std::sync::Arc;
 use telemetry::{LogFormat, LogLevels};
@@ -155,12 +155,12 @@ impl Connection {
     /// Connects as the arguments say.
     pub(crate) async fn connect(&self) -> Result<Client, Failure> {
         let timeout = self.timeout();
-        let channel = net::ChannelOptions {
+        let channel = network::ChannelOptions {
             client_id: "thalweg-cli".to_owned(),
             connect_timeout: timeout.min(Duration::from_secs(10)),
             request_timeout: timeout,
             security: self.security()?,
-            ..net::ChannelOptions::default()
+            ..network::ChannelOptions::default()
         };
         Ok(Client::connect(&self.bootstrap()?, ClientOptions { channel, api_timeout: timeout }).await?)
     }
@@ -175,7 +175,7 @@ fn set(name: &str) -> Option<String> {
 #[derive(Args, Clone)]
 pub(crate) struct LogOptions {
     /// Which log lines are written to stderr: off, error, warn, info, debug or trace, also of parts of the node
-    /// (info,server=debug) [default: info, warn for a demo]
+    /// (info,thalweg_server=debug) [default: info, warn for a demo]
     #[arg(long, env = "THALWEG_LOG", value_name = "LEVEL[,LOGGER=LEVEL]")]
     log_level: Option<LogLevels>,
     /// How log lines look

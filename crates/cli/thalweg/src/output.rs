@@ -28,10 +28,10 @@ impl From<client::Error> for Failure {
     }
 }
 
-impl From<queries::Error> for Failure {
-    fn from(error: queries::Error) -> Self {
+impl From<sql_server::Error> for Failure {
+    fn from(error: sql_server::Error) -> Self {
         match error {
-            queries::Error::Gone => Failure::ReaderGone,
+            sql_server::Error::Gone => Failure::ReaderGone,
             other => Failure::said(other),
         }
     }

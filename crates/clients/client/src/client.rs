@@ -6,7 +6,7 @@
 use crate::consumer::{Members, QuietNodes};
 use crate::error::{Advertised, Error};
 use crate::metadata::{BrokerNode, ClusterMetadata, TopicMetadata};
-use net::{Channel, ChannelError, ChannelOptions, ResponseFrame};
+use network::{Channel, ChannelError, ChannelOptions, ResponseFrame};
 use parking_lot::Mutex;
 use protocol::ApiKey;
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
@@ -179,7 +179,7 @@ impl Client {
         }
         let metadata = self.metadata();
         let broker = metadata.brokers.get(&node).ok_or_else(|| {
-            Error::broker(format!("broker {node} is unknown"), base::ErrorCode::LeaderNotAvailable.code(), None)
+            Error::broker(format!("broker {node} is unknown"), types::ErrorCode::LeaderNotAvailable.code(), None)
         })?;
         match self.connect_to(&metadata, broker).await {
             Ok(channel) => {
@@ -343,7 +343,7 @@ impl Client {
         &'a self,
         topics: Option<&'a [&'a str]>,
         create: bool,
-    ) -> Awaited<'a, Vec<(String, base::ErrorCode)>> {
+    ) -> Awaited<'a, Vec<(String, types::ErrorCode)>> {
         Box::pin(self.try_refresh(topics, create))
     }
 
@@ -351,7 +351,7 @@ impl Client {
         &self,
         topics: Option<&[&str]>,
         create: bool,
-    ) -> Result<Vec<(String, base::ErrorCode)>, Error> {
+    ) -> Result<Vec<(String, types::ErrorCode)>, Error> {
         let channel = self.any_channel().await?;
         if channel.broker_versions(ApiKey::Metadata).is_none() && channel.broker_versions(ApiKey::Vote).is_some() {
             let address = channel.address();
@@ -407,7 +407,7 @@ impl Client {
         loop {
             match self.try_refresh_topic(topic, create).await {
                 Ok(found) => return Ok(found),
-                Err(error) if !create && error.code() == Some(base::ErrorCode::UnknownTopicOrPartition) => {
+                Err(error) if !create && error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => {
                     return Err(error);
                 }
                 Err(error) => retry.again(&format!("cannot describe topic {topic}"), error).await?,
@@ -521,7 +521,7 @@ fn leader_of(topic: &TopicMetadata, partition: i32) -> Result<i32, Error> {
         .ok_or_else(|| Error::Invalid(format!("topic {name} has {count} partitions, no partition {partition}")))?;
     match found.leader {
         0.. => Ok(found.leader),
-        _ => Err(Error::broker(format!("{name}-{partition}"), base::ErrorCode::LeaderNotAvailable.code(), None)),
+        _ => Err(Error::broker(format!("{name}-{partition}"), types::ErrorCode::LeaderNotAvailable.code(), None)),
     }
 }
 

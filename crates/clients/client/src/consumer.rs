@@ -16,11 +16,10 @@ mod streams_membership;
 use crate::client::{BACKOFF, Client, Lane, OwnLane};
 use crate::error::Error;
 pub use assignor::{Assignment, Assignor, Subscription};
-use base::{ErrorCode, Uuid};
 pub use group::{GroupConsumer, GroupOptions, Polled};
 pub(crate) use members::Members;
 pub use membership::{GroupMetadata, Membership, MembershipOptions};
-use net::ResponseFrame;
+use network::ResponseFrame;
 pub(crate) use offsets::{EARLIEST, LATEST};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::fetch_response::PartitionData;
@@ -34,6 +33,7 @@ use std::sync::Arc;
 pub use streams_membership::{StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask};
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant};
+use types::{ErrorCode, Uuid};
 
 /// The longest wait for an answer, after which all is asked for again.
 const WAIT_MAX: Duration = Duration::from_secs(300);

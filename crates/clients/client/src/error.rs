@@ -1,7 +1,7 @@
 //! Why something could not be done, each as one sentence that a user can act on.
 
-use base::ErrorCode;
-use net::ChannelError;
+use network::ChannelError;
+use types::ErrorCode;
 
 /// An error of any client operation.
 #[derive(Clone, Debug, thiserror::Error)]

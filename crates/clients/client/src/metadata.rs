@@ -1,8 +1,8 @@
 //! The cluster as a client knows it.
 
-use base::{ErrorCode, Uuid};
 use protocol::messages::metadata_response::{MetadataResponse, MetadataResponseTopic};
 use std::collections::BTreeMap;
+use types::{ErrorCode, Uuid};
 
 /// A broker.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -17,7 +17,6 @@ use crate::client::Client;
 use crate::consumer::GroupMetadata;
 use crate::error::Error;
 use accumulator::{Accumulator, Outcome};
-use base::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 use parking_lot::Mutex;
 pub use partitioner::partition_for_key;
 use protocol::ApiKey;
@@ -30,6 +29,7 @@ use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
 pub use transaction::Transactional;
 use transaction::Transactions;
+use types::{ErrorCode, ProducerEpoch, ProducerId, Timestamp};
 
 /// The replicas that must have a record before it counts as sent.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

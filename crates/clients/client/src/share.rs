@@ -8,8 +8,7 @@ mod records;
 use crate::client::{BACKOFF, Client, Lane, OwnLane};
 use crate::coordinator::Coordinated;
 use crate::error::Error;
-use base::{ErrorCode, SeededRng, Uuid};
-use net::ResponseFrame;
+use network::ResponseFrame;
 use protocol::messages::share_acknowledge_request::{self, ShareAcknowledgeRequest};
 use protocol::messages::share_fetch_request::{
     AcknowledgementBatch, FetchPartition, FetchTopic, ForgottenTopic, ShareFetchRequest,
@@ -22,6 +21,7 @@ use std::hash::{BuildHasher, Hasher, RandomState};
 use std::sync::Arc;
 use tokio::task::JoinSet;
 use tokio::time::{Duration, Instant};
+use types::{ErrorCode, SeededRng, Uuid};
 
 /// The epoch that begins a session, and the one that ends it.
 const FIRST: i32 = 0;
@@ -526,8 +526,8 @@ async fn fetch(
 mod tests {
     use super::{ShareConsumer, ShareOptions};
     use crate::testing::{Fault, TOPIC, with_broker};
-    use base::ErrorCode;
     use std::collections::VecDeque;
+    use types::ErrorCode;
 
     /// A group tells a member its partitions once, unless it says all of itself again. Found by the simulator: where
     /// that one answer was lost, the member read nothing from then on.

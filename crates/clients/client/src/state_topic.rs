@@ -6,12 +6,12 @@ use crate::{
     Admin, Client, ConfigResource, Consumer, ConsumerOptions, Error, Isolation, NewTopic, OutOfRange, PartitionRecords,
     Start,
 };
-use base::ErrorCode;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::time::Duration;
 use tokio::sync::watch;
+use types::ErrorCode;
 
 /// The broker config that gives the replication factor of a new state topic. Writers use transactions, so they depend
 /// on that many brokers anyway. The number of live brokers would be too low while the cluster is starting.

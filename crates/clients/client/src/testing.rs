@@ -4,8 +4,7 @@
 mod transactions;
 
 use crate::{Client, ClientOptions};
-use base::ErrorCode;
-use net::{ConnContext, ConnectionQuotas, Listener, ListenerOptions, Outgoing, Peer, QuotaLimits, Reply, Service};
+use network::{ConnContext, ConnectionQuotas, Listener, ListenerOptions, Outgoing, Peer, QuotaLimits, Reply, Service};
 use protocol::ApiKey;
 use protocol::frame;
 use protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey};
@@ -29,6 +28,7 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::net::SocketAddr;
 use std::rc::Rc;
+use types::ErrorCode;
 
 /// The fault in the answer to one Produce request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -386,7 +386,7 @@ pub(crate) async fn with_broker(
         let listener = Listener::bind("127.0.0.1:0".parse().expect("an address"), options).expect("loopback");
         let address = listener.local_addr().expect("bound");
         *broker.address.borrow_mut() = Some(address);
-        let (_trigger, shutdown) = net::ShutdownTrigger::new();
+        let (_trigger, shutdown) = network::ShutdownTrigger::new();
         let (acceptor, loops) = listener.spread(1);
         let told = shutdown.clone();
         tokio::task::spawn_local(async move { acceptor.run(told).await.expect("accepts") });

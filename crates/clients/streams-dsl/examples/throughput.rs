@@ -1,11 +1,14 @@
-//! `time cargo run --release --example throughput -p topology -- count 1000000`: what the core costs for each record.
+//! `time cargo run --release --example throughput -p thalweg-streams-dsl -- count 1000000`: what the core costs for
+//! each record.
 //!
 //! Feeds one task so many records of 100 bytes with 100,000 keys, and commits every 10,000. The operation is `pass`,
 //! `count`, `window` (a count by key and 10 s) or `join` (with a table that has all keys).
 
-use base::{Offset, PartitionId, Timestamp};
 use std::time::Duration;
-use topology::{GlobalStores, Headers, Incoming, MemoryStore, StateStore, StreamsBuilder, Task, TimeWindows, Topology};
+use thalweg_streams_dsl::{
+    GlobalStores, Headers, Incoming, MemoryStore, StateStore, StreamsBuilder, Task, TimeWindows, Topology,
+};
+use types::{Offset, PartitionId, Timestamp};
 
 const KEYS: u64 = 100_000;
 

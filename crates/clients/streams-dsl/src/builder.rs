@@ -8,13 +8,13 @@ use crate::source::TypedSource;
 use crate::state::{GlobalState, KeyValueState, VersionedState};
 use crate::table_source::{Keeps, SourceTable};
 use crate::window::millis;
-use base::Timestamp;
 use regex::Regex;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use types::Timestamp;
 
 /// Takes down what a topology does. Streams and tables are handles into it: each call of theirs adds an operator.
 ///

@@ -8,10 +8,10 @@ use crate::datum::{Datum, Key};
 use crate::record::{Change, Headers};
 use crate::restore::logged;
 use crate::row_map::RowMap;
-use base::Timestamp;
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::Timestamp;
 
 /// Changes that wait.
 #[derive(Default)]

@@ -11,10 +11,10 @@ use crate::processor::Punctuation;
 use crate::record::{Change, Headers, Record};
 use crate::store::Rows;
 use crate::task::Fault;
-use base::{Offset, PartitionId, Timestamp};
 use std::any::Any;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use types::{Offset, PartitionId, Timestamp};
 
 pub(crate) type Outcome = Result<(), Fault>;
 

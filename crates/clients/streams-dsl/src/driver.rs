@@ -12,10 +12,10 @@ use crate::store::{MemoryStore, StateStore};
 use crate::task::{Fault, GlobalStores, Task};
 use crate::topology::Topology;
 use crate::window::{Windowed, split};
-use base::{Offset, PartitionId, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use types::{Offset, PartitionId, Timestamp};
 
 /// A record as bytes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

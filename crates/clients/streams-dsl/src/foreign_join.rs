@@ -16,10 +16,10 @@ use crate::source::TypedSource;
 use crate::state::{KeyValueState, View};
 use crate::table_source::{Keeps, SourceTable};
 use crate::task::Fault;
-use base::{PartitionId, Timestamp};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
+use types::{PartitionId, Timestamp};
 
 type Joiner<A, B, R> = Arc<dyn Fn(&A, Option<&B>) -> Option<R> + Send + Sync>;
 type Extract<K, A, F> = Arc<dyn Fn(&K, &A) -> Option<F> + Send + Sync>;

@@ -4,7 +4,7 @@
 
 use crate::datum::Undecodable;
 use crate::record::Headers;
-use base::{Offset, PartitionId, Timestamp};
+use types::{Offset, PartitionId, Timestamp};
 
 /// A change that is held back.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -9,11 +9,11 @@ use crate::kstream::KStream;
 use crate::record::{Change, Record};
 use crate::state::{KeyValueState, View};
 use crate::task::Fault;
-use base::Timestamp;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
+use types::Timestamp;
 
 /// The table above an operator, as it can be asked while the topology is built.
 pub(crate) trait Upstream<K, V> {

@@ -4,7 +4,7 @@
 //! a [`TestDriver`].
 //!
 //! ```
-//! use topology::{StreamsBuilder, TestDriver, Topology};
+//! use thalweg_streams_dsl::{StreamsBuilder, TestDriver, Topology};
 //!
 //! fn word_count(builder: &StreamsBuilder) {
 //!     builder

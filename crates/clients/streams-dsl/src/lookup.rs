@@ -10,11 +10,11 @@ use crate::record::{Headers, Record};
 use crate::restore::Form;
 use crate::state::{View, unreadable};
 use crate::window::millis;
-use base::Timestamp;
 use std::marker::PhantomData;
 use std::ops::Bound;
 use std::sync::Arc;
 use std::time::Duration;
+use types::Timestamp;
 
 /// A table for a stream to be joined with: a `&KTable`, or one for whose updates the events wait.
 pub struct Joined<'t, K, V> {

@@ -4,9 +4,9 @@
 //! clears it.
 
 use crate::Headers;
-use base::{PartitionId, Timestamp};
 use std::ops::Range;
 use std::sync::Arc;
+use types::{PartitionId, Timestamp};
 
 /// The records to write, in order.
 #[derive(Debug, Default)]

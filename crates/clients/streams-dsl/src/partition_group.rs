@@ -1,7 +1,7 @@
 //! Which of a task's records comes next: the one with the smallest timestamp among the first ones of its partitions.
 
-use base::Timestamp;
 use std::collections::{BTreeMap, VecDeque};
+use types::Timestamp;
 
 /// Records that were read and wait, by partition.
 ///

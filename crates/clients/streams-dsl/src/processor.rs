@@ -8,9 +8,9 @@ use crate::record::{Headers, Record};
 use crate::state::{KeyValueState, timed, unreadable};
 use crate::task::{Fault, STREAM_TIME};
 use crate::window::millis;
-use base::Timestamp;
 use std::ops::Bound;
 use std::time::Duration;
+use types::Timestamp;
 
 /// An operator of one's own. Its memory belongs into stores: a struct's fields are lost with the task.
 pub trait Processor<K, V>: Send + 'static {

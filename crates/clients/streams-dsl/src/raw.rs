@@ -5,8 +5,8 @@ use crate::datum::{Datum, by_type};
 use crate::kstream::KStream;
 use crate::record::{Headers, Record};
 use crate::task::Fault;
-use base::{Offset, PartitionId, Timestamp};
 use std::sync::Arc;
+use types::{Offset, PartitionId, Timestamp};
 
 /// An event as it stands in its topic.
 #[derive(Clone, Copy, Debug)]
@@ -31,7 +31,7 @@ impl KStream<Vec<u8>, Option<Vec<u8>>> {
     /// Equal keys have to be equal bytes: the events stay in the partitions in which their topic has them.
     ///
     /// ```
-    /// # use topology::{Raw, TestDriver, Topology};
+    /// # use thalweg_streams_dsl::{Raw, TestDriver, Topology};
     /// let topology = Topology::build("lengths", |builder| {
     ///     let lines = builder.stream::<Vec<u8>, Option<Vec<u8>>>("lines");
     ///     let length = |raw: &Raw<'_>| Some((raw.key.map(<[u8]>::to_vec), raw.value?.len() as i64, raw.timestamp));

@@ -2,7 +2,7 @@
 //!
 //! Both are borrowed: an operator that passes a record on copies nothing.
 
-use base::Timestamp;
+use types::Timestamp;
 
 /// A record's headers, in order; names may repeat.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

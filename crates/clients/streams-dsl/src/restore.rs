@@ -9,7 +9,7 @@ use crate::state::{Segments, parts, version, version_of};
 use crate::store::Rows;
 use crate::suppress;
 use crate::window::split;
-use base::Timestamp;
+use types::Timestamp;
 
 /// How a store's rows follow from its changelog.
 #[derive(Clone, Copy, Debug)]

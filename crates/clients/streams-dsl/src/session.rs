@@ -6,8 +6,8 @@ use crate::record::{Change, Headers, Record};
 use crate::state::{parts, unreadable};
 use crate::window::{EmitStrategy, SessionWindows, Windowed};
 use crate::windowed::Parts;
-use base::Timestamp;
 use std::sync::Arc;
+use types::Timestamp;
 
 /// How the aggregate of a session is put to what was merged so far.
 pub(crate) type Merge<K, A> = Arc<dyn Fn(&K, Option<A>, A) -> Option<A> + Send + Sync>;

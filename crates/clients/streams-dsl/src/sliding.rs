@@ -11,8 +11,8 @@ use crate::state::{parts, timed};
 use crate::task::Fault;
 use crate::window::{EmitStrategy, SlidingWindows, Windowed};
 use crate::windowed::{NUMBER, Parts, Update};
-use base::Timestamp;
 use std::sync::Arc;
+use types::Timestamp;
 
 pub(crate) struct Sliding<K, V, A> {
     pub(crate) windows: SlidingWindows,

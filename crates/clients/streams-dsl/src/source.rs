@@ -4,9 +4,9 @@ use crate::context::{Context, Next, Outcome};
 use crate::datum::{Codec, Datum, Undecodable, Value};
 use crate::record::{Headers, Record};
 use crate::task::Fault;
-use base::{Offset, Timestamp};
 use std::marker::PhantomData;
 use std::sync::Arc;
+use types::{Offset, Timestamp};
 
 /// A record as it was read from a topic.
 #[derive(Clone, Copy, Debug)]

@@ -16,8 +16,8 @@ use crate::record::Headers;
 use crate::restore::{Form, InChangelog};
 use crate::store::Row;
 use crate::task::Fault;
-use base::Timestamp;
 use std::marker::PhantomData;
+use types::Timestamp;
 
 /// The rows of a table, as others read them.
 pub(crate) trait View<K, V>: Send + Sync {

@@ -5,10 +5,10 @@
 //! committed, and may lag behind its changelog.
 
 use crate::row_map::RowMap;
-use base::Offset;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Bound;
+use types::Offset;
 
 /// A key or value in memory. Most are so short that they stand beside each other, and a search follows no pointers.
 pub type Bytes = smallvec::SmallVec<[u8; 32]>;
@@ -193,9 +193,9 @@ impl Rows {
 #[cfg(test)]
 mod tests {
     use super::{MemoryStore, Rows};
-    use base::Offset;
     use std::collections::BTreeMap;
     use std::ops::Bound;
+    use types::Offset;
 
     /// Changes at random, with commits and aborts, beside a plain map.
     #[test]

@@ -11,10 +11,10 @@ use crate::record::{Headers, Record};
 use crate::restore::{Form, InChangelog};
 use crate::state::{Segments, parts, unreadable};
 use crate::window::JoinWindows;
-use base::Timestamp;
 use std::marker::PhantomData;
 use std::ops::Bound;
 use std::sync::Arc;
+use types::Timestamp;
 
 type Joiner<A, B, R> = Arc<dyn Fn(Option<&A>, Option<&B>) -> R + Send + Sync>;
 

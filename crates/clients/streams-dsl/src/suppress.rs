@@ -21,11 +21,11 @@ use crate::state::{View, unreadable};
 use crate::store::Rows;
 use crate::task::Fault;
 use crate::window::{Windowed, millis};
-use base::{PartitionId, Timestamp};
 use std::ops::Bound;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use types::{PartitionId, Timestamp};
 
 /// For how long changes are held back, and how many at most.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -7,10 +7,10 @@ use crate::ktable::{KTable, Keeper, Upstream};
 use crate::record::Change;
 use crate::state::{KeyValueState, View};
 use crate::task::Fault;
-use base::Timestamp;
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
+use types::Timestamp;
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {

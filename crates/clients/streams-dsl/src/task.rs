@@ -16,9 +16,9 @@ use crate::source::{Incoming, Source};
 use crate::store::{Rows, StateStore};
 use crate::suppress;
 use crate::window::TIMESTAMP_MAX;
-use base::{Offset, PartitionId, Timestamp};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::{Offset, PartitionId, Timestamp};
 
 /// Why a task cannot go on with a record.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]

@@ -6,8 +6,8 @@ use crate::record::Record;
 use crate::state::timed;
 use crate::window::{EmitStrategy, TimeWindows, Windowed};
 use crate::windowed::{NUMBER, Parts, Update};
-use base::Timestamp;
 use std::sync::Arc;
+use types::Timestamp;
 
 pub(crate) struct Aligned<K, V, A> {
     pub(crate) windows: TimeWindows,

@@ -6,11 +6,11 @@ use crate::builder::name_of_pattern;
 use crate::datum::Undecodable;
 use crate::graph::{Graph, Invalid, Node, Role, Scheduled, StoreKind, StoreSpec, Topic};
 use crate::source::Extractor;
-use base::Timestamp;
 use regex::Regex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+use types::Timestamp;
 
 /// The work of an application on its topics. Tasks are made from it, in any number and on any thread.
 #[derive(Clone)]

@@ -1,8 +1,8 @@
 //! Windows over time: which there are, and for how long they take late records.
 
 use crate::datum::{Codec, Coding, Undecodable};
-use base::Timestamp;
 use std::time::Duration;
+use types::Timestamp;
 
 /// A key together with a window, the key of a windowed table.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

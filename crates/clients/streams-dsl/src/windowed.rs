@@ -16,12 +16,12 @@ use crate::time_window::Aligned;
 use crate::window::{
     EmitStrategy, SessionWindows, SlidingWindows, TimeWindows, Windowed, session_keys, time_window_keys,
 };
-use base::Timestamp;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::marker::PhantomData;
 use std::rc::Rc;
 use std::sync::Arc;
+use types::Timestamp;
 
 /// Windows of a fixed length.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! A task with a record cache tells of a row once for each commit, however many records changed it.
 
-use base::{Offset, PartitionId, Timestamp};
-use topology::{GlobalStores, Headers, Incoming, MemoryStore, StateStore, Task, Topology};
+use thalweg_streams_dsl::{GlobalStores, Headers, Incoming, MemoryStore, StateStore, Task, Topology};
+use types::{Offset, PartitionId, Timestamp};
 
 fn feed(task: &mut Task, globals: &GlobalStores, topology: &Topology, key: &str) {
     let events = topology.topics().iter().position(|topic| **topic == *"events").expect("it is read");

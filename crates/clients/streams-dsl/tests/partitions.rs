@@ -1,7 +1,7 @@
 //! Several partitions: each has a task of its own, and the results are those of one.
 
 use std::collections::BTreeMap;
-use topology::{StreamsBuilder, TestDriver, Topology};
+use thalweg_streams_dsl::{StreamsBuilder, TestDriver, Topology};
 
 fn rides(builder: &StreamsBuilder) {
     let drivers = builder.table::<String, String>("drivers");
@@ -14,7 +14,7 @@ fn rides(builder: &StreamsBuilder) {
 }
 
 /// The last value of each key.
-fn latest<V: topology::Value>(driver: &mut TestDriver, topic: &str) -> BTreeMap<String, V> {
+fn latest<V: thalweg_streams_dsl::Value>(driver: &mut TestDriver, topic: &str) -> BTreeMap<String, V> {
     driver.read::<String, V>(topic).into_iter().collect()
 }
 

@@ -1,7 +1,9 @@
 //! State of a processor belongs into a store. The driver shows where it does not: so the tests that abort and restart
 //! would see it, too.
 
-use topology::{Fault, KeyValueStore, Processor, ProcessorContext, Record, StreamsBuilder, TestDriver, Topology};
+use thalweg_streams_dsl::{
+    Fault, KeyValueStore, Processor, ProcessorContext, Record, StreamsBuilder, TestDriver, Topology,
+};
 
 /// Numbers all events, in a field of its own or in a store.
 struct Numbering {

@@ -1,8 +1,8 @@
 //! Records that no topology can use are refused, and those after them are not harmed.
 
-use base::Timestamp;
 use std::time::Duration;
-use topology::{Fault, StreamsBuilder, TestDriver, TestRecord, TimeWindows, Topology, Undecodable};
+use thalweg_streams_dsl::{Fault, StreamsBuilder, TestDriver, TestRecord, TimeWindows, Topology, Undecodable};
+use types::Timestamp;
 
 fn sums(builder: &StreamsBuilder) {
     // Windows as long as a duration can be do not overflow.

@@ -1,7 +1,7 @@
 //! Topologies that cannot run say why, and what an application learns from one that can.
 
 use std::time::Duration;
-use topology::{Invalid, StoreKind, StreamsBuilder, Topology};
+use thalweg_streams_dsl::{Invalid, StoreKind, StreamsBuilder, Topology};
 
 fn fault(define: impl FnOnce(&StreamsBuilder)) -> String {
     let Err(Invalid(why)) = Topology::build("app", define) else { panic!("the topology was taken") };
@@ -33,14 +33,14 @@ fn a_store_has_a_name_of_its_own() {
 #[test]
 fn a_processor_names_stores_that_are_there() {
     struct Silent;
-    impl topology::Processor<String, String> for Silent {
+    impl thalweg_streams_dsl::Processor<String, String> for Silent {
         type Key = String;
         type Value = String;
         fn process(
             &mut self,
-            _: &mut topology::ProcessorContext<'_, '_, String, String>,
-            _: topology::Record<'_, String, String>,
-        ) -> Result<(), topology::Fault> {
+            _: &mut thalweg_streams_dsl::ProcessorContext<'_, '_, String, String>,
+            _: thalweg_streams_dsl::Record<'_, String, String>,
+        ) -> Result<(), thalweg_streams_dsl::Fault> {
             Ok(())
         }
     }
@@ -96,7 +96,7 @@ fn a_pattern_reads_the_topics_that_match_it_and_that_the_topology_does_not_name(
     assert_eq!(read, ["clicks-de", "clicks-fr"]);
     assert_eq!(["clicks-it", "views"].map(|topic| topology.subtopology_matching(topic)), [Some(0), None]);
     assert!(topology.to_string().contains("Source: KSTREAM-SOURCE-0000000000 (topics: clicks-.*)\n"), "{topology}");
-    let mut driver = topology::TestDriver::new(&topology);
+    let mut driver = thalweg_streams_dsl::TestDriver::new(&topology);
     read.iter().for_each(|topic| driver.pipe::<String, String>(topic, "ann", "home", 0));
     assert_eq!(driver.read::<String, i64>("clicks-all"), [("ann".to_owned(), 1), ("ann".to_owned(), 2)]);
 }
@@ -113,13 +113,15 @@ fn an_extractor_gives_records_the_time_in_their_values() {
         builder.timestamp_extractor("times-.*", |seconds: &i64, own| seconds * 1_000 + own);
         builder.stream_matching::<String, Option<i64>>("times-.*").to("out");
     });
-    let mut driver = topology::TestDriver::new(&topology.expect("a sound topology").with_topics(["times-1"]));
+    let mut driver =
+        thalweg_streams_dsl::TestDriver::new(&topology.expect("a sound topology").with_topics(["times-1"]));
     driver.pipe::<String, Option<i64>>("times-1", "a", 7, 1);
     driver.pipe::<String, Option<i64>>("times-1", "a", None, 2);
     assert_eq!(driver.read_records("out").iter().map(|record| record.timestamp.0).collect::<Vec<_>>(), [7_001, 2]);
     for value in [vec![1], (-1_i64).to_be_bytes().to_vec()] {
-        let record = topology::TestRecord { value: Some(value), ..topology::TestRecord::default() };
-        assert!(matches!(driver.pipe_record("times-1", record), Err(topology::Fault::Record(_))));
+        let record =
+            thalweg_streams_dsl::TestRecord { value: Some(value), ..thalweg_streams_dsl::TestRecord::default() };
+        assert!(matches!(driver.pipe_record("times-1", record), Err(thalweg_streams_dsl::Fault::Record(_))));
     }
 }
 

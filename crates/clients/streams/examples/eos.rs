@@ -1,10 +1,10 @@
 //! The application of Apache Kafka's system test of exactly once, `StreamsEosTest`: after any number of kills each
 //! record of `data` has counted once.
 //!
-//! `cargo run --release --example eos -p streams -- BOOTSTRAP`
+//! `cargo run --release --example eos -p thalweg-streams -- BOOTSTRAP`
 
-use streams::topology::{Materialized, StreamsBuilder};
-use streams::{App, Error, GroupProtocol, Options};
+use thalweg_streams::dsl::{Materialized, StreamsBuilder};
+use thalweg_streams::{App, Error, GroupProtocol, Options};
 
 fn eos(builder: &StreamsBuilder) {
     let data = builder.stream::<String, i32>("data");

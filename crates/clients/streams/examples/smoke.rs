@@ -1,11 +1,11 @@
 //! The application of Apache Kafka's system test of streams, `StreamsSmokeTest`: its driver feeds the topic `data` and
 //! checks nine others.
 //!
-//! `cargo run --release --example smoke -p streams -- BOOTSTRAP [at_least_once]`
+//! `cargo run --release --example smoke -p thalweg-streams -- BOOTSTRAP [at_least_once]`
 
 use std::time::Duration;
-use streams::topology::{Datum, KStream, KTable, Key, Materialized, StreamsBuilder, TimeWindows, Windowed};
-use streams::{App, Error, Guarantee, Options};
+use thalweg_streams::dsl::{Datum, KStream, KTable, Key, Materialized, StreamsBuilder, TimeWindows, Windowed};
+use thalweg_streams::{App, Error, Guarantee, Options};
 
 /// Ends a key's records, and belongs to no result.
 const END: i32 = i32::MAX;

@@ -1,7 +1,7 @@
 //! Counts words: lines go in, and each word comes out with its count.
 
-use streams::topology::StreamsBuilder;
-use streams::{App, Error, Options};
+use thalweg_streams::dsl::StreamsBuilder;
+use thalweg_streams::{App, Error, Options};
 
 /// The topology.
 pub fn word_count(builder: &StreamsBuilder) {

@@ -3,13 +3,13 @@
 use crate::dead_letters::DeadLetter;
 use crate::error::Error;
 use crate::layout::TaskId;
-use base::{Offset, Timestamp};
 use client::{Delivery, PartitionRecords};
 use record::RecordView;
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use topology::{Fault, GlobalStores, Headers, Incoming, PartitionGroup, Task, Topology, Undecodable};
+use streams_dsl::{Fault, GlobalStores, Headers, Incoming, PartitionGroup, Task, Topology, Undecodable};
+use types::{Offset, Timestamp};
 
 /// A record of the input: its topic by its place in [`Topology::topics`], its partition and its offset.
 pub(crate) type Position = (usize, i32, i64);

@@ -17,9 +17,9 @@ use parking_lot::Mutex;
 use std::future::Future;
 use std::pin::pin;
 use std::sync::Arc;
+use streams_dsl::{StreamsBuilder, Topology};
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::sync::watch;
-use topology::{StreamsBuilder, Topology};
 
 /// Runs a topology. Programs with the same application id share its work.
 pub struct App {

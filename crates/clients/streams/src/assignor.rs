@@ -8,11 +8,11 @@
 //! names.
 
 use crate::layout::{Layout, TaskId};
-use base::Uuid;
 use client::{Assignment, Assignor, Subscription};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::Uuid;
 
 const VERSION: u8 = 1;
 /// Sub-topology, partition and offset.
@@ -43,7 +43,7 @@ impl TaskAssignor {
         let with_tasks = layout.subtopologies.iter().enumerate().filter(|(_, subtopology)| !subtopology.is_global);
         let stateful = with_tasks.clone().filter(|(_, subtopology)| !subtopology.stores.is_empty()).map(|(id, _)| id);
         let stateful = stateful.collect();
-        let topics = |(id, subtopology): (usize, &topology::Subtopology)| {
+        let topics = |(id, subtopology): (usize, &streams_dsl::Subtopology)| {
             (id, subtopology.sources.iter().map(|&topic| names[topic].clone()).collect())
         };
         TaskAssignor { sources: with_tasks.map(topics).collect(), stateful, standbys, told }
@@ -192,7 +192,7 @@ fn read(bytes: &[u8]) -> Told {
 #[cfg(test)]
 mod tests {
     use super::{Member, TaskId, Told, copy, read, share, write};
-    use base::Uuid;
+    use types::Uuid;
 
     fn tasks(count: i32) -> Vec<TaskId> {
         (0..count).map(|partition| TaskId { subtopology: 0, partition }).collect()

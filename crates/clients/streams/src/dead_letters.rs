@@ -6,7 +6,7 @@
 use crate::error::Error;
 use client::{Producer, ToSend};
 use record::Header;
-use topology::Headers;
+use streams_dsl::Headers;
 
 /// The fate of a record that cannot be read or processed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! Why an application cannot start or go on, each as one sentence with the cause and the fix.
 
 use crate::layout::TaskId;
-use base::ErrorCode;
-use topology::{Fault, Invalid};
+use streams_dsl::{Fault, Invalid};
+use types::ErrorCode;
 
 /// An error of an application.
 #[derive(Clone, Debug, thiserror::Error)]

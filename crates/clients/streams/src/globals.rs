@@ -6,14 +6,14 @@ use crate::error::Error;
 use crate::layout::Layout;
 use crate::stores::{GlobalStore, Stores};
 use crate::worker::Shared;
-use base::Offset;
 use client::{Client, Consumer, ConsumerOptions, Isolation, OutOfRange, PartitionRecords, Start};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use streams_dsl::{GlobalStores, Incoming, Topology};
 use tokio::sync::watch;
-use topology::{GlobalStores, Incoming, Topology};
+use types::Offset;
 
 /// Stands for the end of a log in a request for offsets.
 const LATEST: i64 = -1;

@@ -8,9 +8,9 @@ use crate::worker::Shared;
 use client::partition_for_key;
 use parking_lot::Mutex;
 use std::sync::{Arc, Weak};
+use streams_dsl::Datum;
 use tokio::sync::{oneshot, watch};
 use tokio::time::{Duration, Instant};
-use topology::Datum;
 
 /// A question without an answer is repeated after this time: its task may have been on its way to another instance.
 const ASK_AGAIN: Duration = Duration::from_secs(1);

@@ -58,9 +58,9 @@ fn prefix(application: &str) -> String {
 mod tests {
     use super::Home;
     use crate::layout::TaskId;
-    use base::{Offset, Uuid};
-    use testing::Scratch;
-    use topology::Changes;
+    use streams_dsl::Changes;
+    use test_util::Scratch;
+    use types::{Offset, Uuid};
 
     #[test]
     fn applications_have_rows_of_their_own_and_leave_none() {

@@ -3,7 +3,7 @@
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use std::ops::Deref;
-use topology::{Datum, Undecodable};
+use streams_dsl::{Datum, Undecodable};
 
 /// A value that stands in topics and stores as JSON. It can be used as what it holds.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -32,7 +32,7 @@ impl<T: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> Datum for 
 #[cfg(test)]
 mod tests {
     use super::Json;
-    use topology::Datum;
+    use streams_dsl::Datum;
 
     #[test]
     fn a_value_comes_back_and_other_text_is_refused() {

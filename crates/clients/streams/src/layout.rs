@@ -5,7 +5,7 @@ use crate::error::Error;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
-use topology::{StoreKind, Subtopology, Topology};
+use streams_dsl::{StoreKind, Subtopology, Topology};
 
 /// Kafka Streams keeps the changelogs of windows for this much longer than the windows
 /// (`windowstore.changelog.additional.retention.ms`).

@@ -45,5 +45,5 @@ pub use layout::TaskId;
 pub use metrics::Metrics;
 pub use options::{GroupProtocol, Guarantee, Options, StateOn};
 pub use reset::{internal_topics, reset};
+pub use streams_dsl as dsl;
 pub use table_copy::{Copied, TableCopy};
-pub use topology;

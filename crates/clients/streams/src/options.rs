@@ -6,11 +6,11 @@ use crate::home::Home;
 use crate::memory::{self, Memory};
 use client::{ClientOptions, Isolation, Start};
 use config::Properties;
-use net::ClientSecurity;
+use network::ClientSecurity;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
-use topology::Topology;
+use streams_dsl::Topology;
 
 const SESSION_TIMEOUT: Duration = Duration::from_secs(45);
 
@@ -145,7 +145,7 @@ impl Options {
         let path = path.as_ref();
         let text = std::fs::read_to_string(path)
             .map_err(|error| Error::Invalid(format!("cannot read {}: {error}", path.display())))?;
-        let properties = net::resolve_placeholders(&Properties::parse(&text));
+        let properties = network::resolve_placeholders(&Properties::parse(&text));
         Options::from_properties(&properties.map_err(|error| Error::Invalid(format!("{}: {error}", path.display())))?)
     }
 

@@ -7,7 +7,7 @@ use crate::options::Options;
 use crate::questions;
 use client::Client;
 use std::sync::Arc;
-use topology::Topology;
+use streams_dsl::Topology;
 
 /// Finds the topics of a topology's patterns.
 pub(crate) struct Patterns<'a> {

@@ -8,13 +8,13 @@ use crate::error::Error;
 use crate::handle::read_of_task;
 use crate::topics;
 use crate::worker::Shared;
-use base::ErrorCode;
 use client::{Client, Consumer, ConsumerOptions, OutOfRange, Producer, ProducerOptions, Start, ToSend};
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::time::Duration;
 use tokio::sync::{Mutex, mpsc, oneshot};
+use types::ErrorCode;
 
 /// The end of the topic's name, which begins with the application's id.
 pub(crate) const SUFFIX: &str = "-store-questions";

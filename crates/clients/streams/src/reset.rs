@@ -1,10 +1,10 @@
 //! Making an application begin anew: its group, its changelogs and its repartition topics go away.
 
 use crate::error::Error;
-use base::ErrorCode;
 use client::Admin;
 use std::time::Duration;
 use tokio::time::Instant;
+use types::ErrorCode;
 
 /// How long a group without members is waited for; it has 3 s by default (`group.initial.rebalance.delay.ms`).
 const WAITING_MAX: Duration = Duration::from_secs(10);

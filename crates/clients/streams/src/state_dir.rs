@@ -4,10 +4,10 @@
 //! other one holds, so a process that was killed and begins again finds its own, or one that is as good.
 
 use crate::error::Error;
-use base::{SeededRng, Uuid};
 use std::fs::{File, TryLockError};
 use std::io::{ErrorKind, Read};
 use std::path::{Path, PathBuf};
+use types::{SeededRng, Uuid};
 
 /// More processes of one application on one machine are taken for a mistake.
 const PROCESSES_MAX: usize = 1000;
@@ -77,7 +77,7 @@ fn process_id(path: &Path) -> std::io::Result<Uuid> {
 #[cfg(test)]
 mod tests {
     use super::StateDir;
-    use testing::Scratch;
+    use test_util::Scratch;
 
     #[test]
     fn each_process_has_a_folder_and_finds_it_again() {

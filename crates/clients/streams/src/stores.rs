@@ -13,7 +13,6 @@ use crate::assignor::Stored;
 use crate::error::Error;
 use crate::layout::TaskId;
 use crate::memory::Memory;
-use base::{Offset, Uuid};
 pub(crate) use disk::Files;
 use disk::{Disk, OpenStore};
 use parking_lot::Mutex;
@@ -22,7 +21,8 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
-use topology::{MemoryStore, StateStore};
+use streams_dsl::{MemoryStore, StateStore};
+use types::{Offset, Uuid};
 
 /// The first fault of the disk.
 type Fault = Arc<OnceLock<String>>;

@@ -6,13 +6,13 @@
 use crate::error::Error;
 use crate::home::Home;
 use crate::layout::TaskId;
-use base::{Offset, SeededRng, Uuid};
 use client::{Client, Consumer, ConsumerOptions, Isolation, OutOfRange, PartitionRecords, Start};
 use parking_lot::Mutex;
 use std::convert::Infallible;
 use std::ops::{Bound, ControlFlow};
+use streams_dsl::{Changes, StateStore};
 use tokio::sync::watch;
-use topology::{Changes, StateStore};
+use types::{Offset, SeededRng, Uuid};
 
 /// Readers wait while so many changes are taken over.
 const TOGETHER_MAX: usize = 256;

@@ -1,6 +1,6 @@
 //! The wall clock, which tasks are told and never read.
 
-use base::Timestamp;
+use types::Timestamp;
 
 /// The time now.
 pub(crate) fn now() -> Timestamp {

@@ -3,10 +3,10 @@
 use crate::error::Error;
 use crate::layout::InternalTopic;
 use crate::options::Options;
-use base::{ErrorCode, Uuid};
 use client::{Admin, Client, ClusterMetadata, NewTopic};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::{ErrorCode, Uuid};
 
 /// Makes those that are missing in `known`. The answer has the id of each topic, by which a topic that was deleted and
 /// made again is told from the one before.

@@ -23,7 +23,6 @@ use crate::questions::Questions;
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
 use crate::time;
-use base::Uuid;
 use client::{Client, Consumer, ConsumerOptions, OutOfRange, PartitionRecords, Producer, Start};
 use failures::Failures;
 use parking_lot::Mutex;
@@ -32,9 +31,10 @@ use standbys::Standbys;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use streams_dsl::{GlobalStores, Topology};
 use tokio::sync::watch;
 use tokio::time::Instant;
-use topology::{GlobalStores, Topology};
+use types::Uuid;
 
 /// Records that a task works on before others get their turn.
 const SLICE: usize = 1_000;

@@ -4,10 +4,10 @@
 use crate::synonyms::node_synonyms;
 use crate::topic_config::scaled;
 use crate::{Properties, topic_row, words};
-use base::{LeaderEpoch, Uuid};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
+use types::{LeaderEpoch, Uuid};
 
 /// The class of Aiven's plug-in, whose configs and objects this node understands.
 const PLUG_IN: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";

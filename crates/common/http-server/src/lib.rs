@@ -11,6 +11,7 @@ mod listener;
 mod service;
 mod stream;
 
+use auth::{Credentials, Secret};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use body::Sent;
@@ -26,7 +27,6 @@ use hyper::header::{
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 pub use listener::{Listener, Protection};
-use security::{Credentials, Secret};
 pub use service::Service;
 use std::convert::Infallible;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr, SocketAddr};

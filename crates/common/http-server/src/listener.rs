@@ -1,7 +1,7 @@
 //! The address of a service: who can reach it, and how its connections are protected.
 
 use crate::addresses;
-use net::TlsServer;
+use network::TlsServer;
 use std::fmt;
 use std::io;
 use std::net::{SocketAddr, TcpListener};

@@ -1,6 +1,6 @@
 //! A connection, with or without TLS: one type, so that the code of HTTP is there once.
 
-use net::{TlsServer, TlsSocket};
+use network::{TlsServer, TlsSocket};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;

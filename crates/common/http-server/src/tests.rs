@@ -1,5 +1,5 @@
 use super::{Listener, Protection, Response, names_this_machine, serve};
-use security::Credentials;
+use auth::Credentials;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 

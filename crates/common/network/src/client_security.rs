@@ -5,20 +5,20 @@ use crate::https::{Form, ask_over_https};
 use crate::tls::{TlsClient, TlsSettings};
 use crate::transport::Transport;
 use arc_swap::ArcSwap;
-use base::ErrorCode;
+use auth::{ClientLogin, Credentials, Mechanism, Secret, login_module};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use parking_lot::Mutex;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use ring::rand::{SecureRandom, SystemRandom};
-use security::{ClientLogin, Credentials, Mechanism, Secret, login_module};
 use std::borrow::Cow;
 use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio::time::{Duration, Instant};
+use types::ErrorCode;
 
 /// A connection is given up when this share of its session is over, so that no request meets its end.
 const SESSION_SHARE: f64 = 0.85;

@@ -3,15 +3,15 @@
 //!
 //! Counts are exact: one lock, taken once when a connection comes and once when it goes.
 
-use ::quotas::{Rate, Table, Window};
-use base::Monotonic;
 use parking_lot::Mutex;
+use quota::{Rate, Table, Window};
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use types::Monotonic;
 
 /// Addresses whose connections are counted by the second. Those that have begun none lately are forgotten first.
 const RATES_MAX: usize = 50_000;

@@ -72,7 +72,7 @@ pub trait Request: Message {
 
     /// The answer in `version` that carries out nothing of the request. The refusal stands in it once where the version
     /// has a place for that, else beside each thing that the request names.
-    fn refused(&self, version: i16, refusal: &base::Refusal) -> Self::Response<'static>;
+    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static>;
 
     /// A response that borrows nothing from its frame.
     fn owned(response: Self::Response<'_>) -> Self::Response<'static>;
@@ -81,7 +81,7 @@ pub trait Request: Message {
 /// An answer that has one place for the error of the whole request, in every version.
 pub trait Refusing {
     /// The answer with this error, and nothing else.
-    fn refusing(refusal: &base::Refusal) -> Self;
+    fn refusing(refusal: &types::Refusal) -> Self;
 }
 
 /// An answer to a request.

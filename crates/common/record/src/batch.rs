@@ -4,8 +4,8 @@ use crate::compress::{Codec, CompressError, Scratch, decompress};
 use crate::crc::crc32c;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_FROM};
 use crate::records::{RecordIter, RecordView};
-use base::{Offset, Timestamp};
 use std::ops::ControlFlow;
+use types::{Offset, Timestamp};
 
 /// One whole batch over borrowed bytes.
 #[derive(Clone, Copy, Debug)]

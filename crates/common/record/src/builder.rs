@@ -4,7 +4,7 @@ use crate::compress::{Codec, Compression, Scratch};
 use crate::crc::crc32c;
 use crate::header::{BATCH_OVERHEAD, BatchHeader, CRC_FROM, TimestampType, attribute};
 use crate::varint::{len_i64, put_i32, put_i64};
-use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
+use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// A header of a record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -6,7 +6,7 @@
 
 use crate::builder::{BatchBuilder, BatchOptions, NewRecord};
 use crate::records::RecordView;
-use base::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
+use types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
 
 /// The type of a control record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

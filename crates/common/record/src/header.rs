@@ -6,7 +6,7 @@
 //! touching it.
 
 use crate::compress::{Codec, CompressError};
-use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
+use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Bytes of a batch before its records.
 pub const BATCH_OVERHEAD: usize = 61;

@@ -9,9 +9,9 @@ pub use rewrite::{Horizon, Judge, Left};
 use crate::compress::{Codec, CompressError, DECOMPRESSED_BATCH_BYTES_MAX, Reader, Scratch};
 use crate::header::{BatchError, BatchHeader, TimestampType};
 use crate::varint::{get_i32, get_i64};
-use base::{Offset, Timestamp};
 use std::borrow::Cow;
 use std::ops::ControlFlow;
+use types::{Offset, Timestamp};
 
 /// One record.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -20,8 +20,8 @@ use crate::batch::BatchView;
 use crate::compress::{Codec, CompressError, Compression, DECOMPRESSED_BATCH_BYTES_MAX, Scratch};
 use crate::crc::crc32c_of_two;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_FROM, TimestampType, attribute};
-use base::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use std::borrow::Cow;
+use types::{ErrorCode, LeaderEpoch, Offset, Timestamp};
 use walk::{Fault, Limits, Walk};
 
 /// The numbers that validation needs of topic and node.

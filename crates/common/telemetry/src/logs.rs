@@ -1,7 +1,7 @@
 //! Where log lines go, which of them are written, and how untrusted text is shown in them.
 //!
 //! A process has one log, whose levels can be changed while it runs: Kafka's BROKER_LOGGER configs (KIP-412). A logger
-//! is a crate of this workspace, or a module in it such as `server::api`.
+//! is a crate of this workspace, or a module in it such as `thalweg_server::api`.
 
 use std::collections::BTreeMap;
 use std::io::IsTerminal;
@@ -14,20 +14,20 @@ use tracing_subscriber::{Layer, Registry, fmt, reload};
 
 /// The crates that write log lines. The test below finds one that is missing.
 const LOGGERS: &[&str] = &[
-    "client",
-    "console",
-    "disks",
-    "http_server",
-    "net",
-    "proxy",
-    "queries",
-    "quorum",
-    "registry",
-    "server",
-    "stores",
-    "streams",
-    "telemetry",
     "thalweg",
+    "thalweg_client",
+    "thalweg_console",
+    "thalweg_http_server",
+    "thalweg_log_dirs",
+    "thalweg_network",
+    "thalweg_raft_runtime",
+    "thalweg_remote_storage",
+    "thalweg_rest_proxy",
+    "thalweg_schema_registry",
+    "thalweg_server",
+    "thalweg_sql_server",
+    "thalweg_streams",
+    "thalweg_telemetry",
 ];
 /// The name under which Kafka knows the level of all loggers that have none of their own.
 pub const ROOT_LOGGER: &str = "root";
@@ -45,7 +45,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// Which log lines are written: of all loggers, and of some. As text: `info,server=debug,net=warn`.
+/// Which log lines are written: of all loggers, and of some. As text: `info,thalweg_server=debug,thalweg_network=warn`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogLevels {
     root: LevelFilter,
@@ -201,7 +201,7 @@ pub fn shown(text: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::{LOGGERS, LogLevels, shown};
-    use std::path::Path;
+    use std::path::{Path, PathBuf};
 
     #[test]
     fn s15_untrusted_text_is_escaped_and_cut() {
@@ -211,13 +211,13 @@ mod tests {
 
     #[test]
     fn levels_are_read_and_the_nearest_counts() {
-        let levels: LogLevels = "warn, server=debug,server::api=off".parse().expect("levels");
+        let levels: LogLevels = "warn, thalweg_server=debug,thalweg_server::api=off".parse().expect("levels");
         let all = levels.all();
         let level = |logger: &str| all.get(logger).copied();
-        assert_eq!((level("root"), level("net")), (Some("WARN"), Some("WARN")));
-        assert_eq!((level("server"), level("server::api")), (Some("DEBUG"), Some("FATAL")));
-        assert_eq!(super::name(levels.of("server::api::fetch")), "FATAL");
-        assert_eq!(super::name(levels.of("server::apis")), "DEBUG");
+        assert_eq!((level("root"), level("thalweg_network")), (Some("WARN"), Some("WARN")));
+        assert_eq!((level("thalweg_server"), level("thalweg_server::api")), (Some("DEBUG"), Some("FATAL")));
+        assert_eq!(super::name(levels.of("thalweg_server::api::fetch")), "FATAL");
+        assert_eq!(super::name(levels.of("thalweg_server::apis")), "DEBUG");
         assert_eq!("".parse(), Ok(LogLevels::default()));
     }
 
@@ -225,7 +225,7 @@ mod tests {
     fn a_wrong_level_or_logger_is_told() {
         let why = |text: &str| text.parse::<LogLevels>().expect_err("it is wrong");
         assert!(why("loud").contains("`loud` is no log level"));
-        assert!(why("sevrer=debug").contains("there is no logger `sevrer`: use root, client"));
+        assert!(why("sevrer=debug").contains("there is no logger `sevrer`: use root, thalweg"));
         assert!(LogLevels::default().unset("root").is_err());
     }
 
@@ -233,25 +233,25 @@ mod tests {
     fn what_was_asked_for_is_always_written() {
         let filter = "off".parse::<LogLevels>().expect("a level").filter();
         assert!(filter.would_enable("state", &tracing::Level::INFO));
-        assert!(!filter.would_enable("server", &tracing::Level::ERROR));
+        assert!(!filter.would_enable("thalweg_server", &tracing::Level::ERROR));
     }
 
     /// A crate that writes log lines and is not in the list could not be told to write more or fewer of them.
     #[test]
     fn every_crate_that_logs_is_a_logger() {
-        let crates = Path::new(env!("CARGO_MANIFEST_DIR")).parent().expect("the folder of all crates");
-        for folder in std::fs::read_dir(crates).expect("reads") {
-            let folder = folder.expect("reads");
-            let name = folder.file_name().into_string().expect("a name");
-            let manifest = std::fs::read_to_string(folder.path().join("Cargo.toml")).unwrap_or_default();
-            let logs = manifest.lines().any(|line| line.starts_with("tracing."));
-            let logger = match &*name {
-                // These are called otherwise than their folders.
-                "cli" => "thalweg",
-                "http" => "http_server",
-                name => name,
-            };
-            assert_eq!(logs, LOGGERS.contains(&logger), "{logger}");
+        let children = |dir: &Path| -> Vec<PathBuf> {
+            std::fs::read_dir(dir).expect("a directory").map(|entry| entry.expect("an entry").path()).collect()
+        };
+        let groups = children(&Path::new(env!("CARGO_MANIFEST_DIR")).join("../.."));
+        let mut logging = Vec::new();
+        for dir in groups.iter().flat_map(|group| children(group)) {
+            let manifest = std::fs::read_to_string(dir.join("Cargo.toml")).expect("a manifest");
+            if manifest.lines().any(|line| line.starts_with("tracing.")) {
+                let name = manifest.lines().find_map(|line| line.strip_prefix("name = ")).expect("a package name");
+                logging.push(name.trim_matches('"').replace('-', "_"));
+            }
         }
+        logging.sort();
+        assert_eq!(logging, LOGGERS);
     }
 }

@@ -1,7 +1,7 @@
 //! How many records a group has left in a partition.
 
 use crate::walk::Readable;
-use base::Timestamp;
+use types::Timestamp;
 
 /// The offsets of a partition's log, as its leader knows them.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -119,7 +119,7 @@ pub fn count(committed: Option<i64>, log: &Log, readable: Option<&Readable>, don
 mod tests {
     use super::{Count, Log, State, begin, count};
     use crate::walk::Readable;
-    use base::Timestamp;
+    use types::Timestamp;
 
     const LOG: Log = Log { start: 0, stable_end: 100, end: 100 };
 

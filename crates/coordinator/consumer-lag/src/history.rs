@@ -15,9 +15,9 @@ pub use view::{Series, series};
 
 use crate::count::Count;
 use crate::trend::Trend;
-use base::Timestamp;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use types::Timestamp;
 
 /// Milliseconds of a minute.
 pub const MINUTE_MS: i64 = 60_000;

@@ -6,7 +6,7 @@
 
 use crate::count::Log;
 use crate::walk::Readable;
-use base::Timestamp;
+use types::Timestamp;
 
 /// Offsets that one question may have.
 pub const OFFSETS_MAX: usize = 100;

@@ -3,8 +3,8 @@
 use crate::count::{Count, Log};
 use crate::history::{GroupHistory, MINUTE_MS, Measure, Sample, Series, Sum};
 use crate::trend::{Course, Trend};
-use base::Timestamp;
 use serde_json::{Map, Value, json};
+use types::Timestamp;
 
 /// Where a group stands in a partition.
 #[derive(Clone, Debug)]
@@ -128,8 +128,8 @@ mod tests {
     use crate::history::GroupHistory;
     use crate::trend::Trend;
     use crate::walk::Readable;
-    use base::Timestamp;
     use std::collections::BTreeMap;
+    use types::Timestamp;
 
     const LOG: Log = Log { start: 0, stable_end: 100, end: 100 };
 

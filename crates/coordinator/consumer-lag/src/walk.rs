@@ -3,10 +3,10 @@
 //! Markers, aborted and compacted records take offsets and are nothing to read. A header says how many records its
 //! batch holds, so that a batch that is cut off after its header still counts.
 
-use base::{Offset, Timestamp};
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, Scratch, TimestampType};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
+use types::{Offset, Timestamp};
 
 /// The most that a record of a batch may take when it is looked into.
 const RECORD_BYTES_MAX: usize = 64 << 20;

@@ -1,8 +1,8 @@
 //! Deadlines as data: of several wishes for one key the earliest holds, so that moving a deadline on costs nothing; its
 //! owner looks when it is woken and sets it again.
 
-use base::Monotonic;
 use std::collections::{BTreeMap, BTreeSet};
+use types::Monotonic;
 
 /// At most one deadline a key.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl<K: Clone + Ord> Deadlines<K> {
 #[cfg(test)]
 mod tests {
     use super::Deadlines;
-    use base::Monotonic;
+    use types::Monotonic;
 
     #[test]
     fn the_earliest_wish_of_a_key_holds_and_keys_come_in_order_of_time() {

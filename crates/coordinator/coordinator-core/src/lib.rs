@@ -27,8 +27,8 @@ pub mod testing;
 pub use deadlines::Deadlines;
 pub use shard::{BatchKind, Release, Shard, StagedBatch};
 
-use base::{Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Timestamp};
 use std::fmt;
+use types::{Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Timestamp};
 
 /// Names a request whose reply is still owed. Chosen by the shell, unique among those of a shard.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]

@@ -2,9 +2,9 @@
 //! committed.
 
 use crate::{Change, Deadlines, Effects, Machine, Now, Origin, Outcome, Ticket, Transaction, TransactionEnd};
-use base::{Monotonic, Offset, ProducerId, Refusal};
 use std::collections::VecDeque;
 use std::fmt;
+use types::{Monotonic, Offset, ProducerId, Refusal};
 
 /// Bytes of records that are taken into one batch. More wait for the next, unless they belong together.
 const BATCH_BYTES_MAX: usize = 512 * 1024;

@@ -5,8 +5,8 @@
 //! never twice. No deadline that has come is left waiting. The state folded from the log is the machine's.
 
 use crate::{BatchKind, Effects, Machine, Now, Origin, Shard, StagedBatch, Ticket};
-use base::{Monotonic, Offset, SeededRng, Timestamp};
 use std::collections::BTreeMap;
+use types::{Monotonic, Offset, SeededRng, Timestamp};
 
 /// How to play with a machine.
 pub trait Script {
@@ -27,7 +27,7 @@ pub trait Script {
     );
 
     /// Hears a reply.
-    fn hear(&mut self, ticket: Ticket, reply: Result<<Self::Machine as Machine>::Reply, base::Refusal>);
+    fn hear(&mut self, ticket: Ticket, reply: Result<<Self::Machine as Machine>::Reply, types::Refusal>);
 
     /// Gets an errand: everything that was decided before it is committed.
     fn carry_out(&mut self, errand: <Self::Machine as Machine>::Errand);

@@ -12,9 +12,9 @@ mod range;
 mod uniform;
 mod uniform_mixed;
 
-use base::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
+use types::Uuid;
 
 /// Topic to partitions.
 pub type TopicPartitions = BTreeMap<Uuid, BTreeSet<i32>>;

@@ -30,13 +30,13 @@ use crate::groups::{Groups, Timer};
 use crate::journal::{Journal, Owners};
 use crate::record::RECORD_BYTES_MAX;
 use crate::{Activity, Record, Settings, embedded, refuse};
-use base::{ErrorCode, Monotonic, Refusal, SeededRng};
+use coordinator_core::{Effects, Now};
 use protocol::messages::group_metadata_key::GroupMetadataKey;
 use protocol::messages::group_metadata_value::{GroupMetadataValue, MemberMetadata};
-use rsm::{Effects, Now};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::{ErrorCode, Monotonic, Refusal, SeededRng};
 
 /// The protocol type of consumers.
 pub const CONSUMER_PROTOCOL_TYPE: &str = "consumer";

@@ -41,10 +41,10 @@ pub(crate) use step::{Config, OwnConfigs, Step};
 use crate::assignor::TopicPartitions;
 use crate::journal::Owners;
 use crate::record::Record;
-use base::Uuid;
 use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::Uuid;
 
 /// The epoch of a member that leaves.
 pub(crate) const LEAVE: i32 = -1;

@@ -3,13 +3,13 @@
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use crate::offsets::Committed;
 use crate::share::no_offsets;
-use base::{ErrorCode, Uuid};
+use coordinator_core::Effects;
 use protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::messages::offset_fetch_response::{
     OffsetFetchResponseGroup, OffsetFetchResponsePartitions, OffsetFetchResponseTopics,
 };
-use rsm::Effects;
 use std::borrow::Cow;
+use types::{ErrorCode, Uuid};
 
 impl Groups {
     /// Answers one group of an OffsetFetch. No topics at all means all of them.

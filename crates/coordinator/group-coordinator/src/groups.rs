@@ -9,14 +9,14 @@ use crate::share::{self, ShareGroup};
 use crate::step::KeptGroup;
 use crate::streams::{self, Live, StreamsGroup};
 use crate::{Activity, Record, Settings};
-use base::{ProducerId, SeededRng, Uuid};
+use coordinator_core::{Effects, Machine, Now, Origin, Outcome, Ticket};
 use metadata::MetadataImage;
 use protocol::messages as m;
-use rsm::{Effects, Machine, Now, Origin, Outcome, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
 use std::convert::Infallible;
 use std::ops::Bound;
 use std::sync::Arc;
+use types::{ProducerId, SeededRng, Uuid};
 
 /// The sender of a request, and its time.
 #[derive(Clone, Copy, Debug)]

@@ -3,11 +3,11 @@
 //! Kept in memory, bounded, and lost with the coordinator: it explains, it decides nothing.
 
 use crate::group_id::GroupId;
-use base::Timestamp;
-use rsm::Now;
+use coordinator_core::Now;
 use serde_json::json;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use types::Timestamp;
 
 /// Rebalances that are kept of a group.
 pub const REBALANCES_MAX: usize = 32;
@@ -76,7 +76,7 @@ pub struct Rebalance {
     pub moves: Vec<Move>,
     /// Moves beyond [`MOVES_MAX`].
     pub moves_dropped: usize,
-    began_mono: base::Monotonic,
+    began_mono: types::Monotonic,
     /// Counts up over all groups of the shard.
     number: u64,
     bytes: usize,
@@ -277,7 +277,7 @@ fn rebalance_json(rebalance: &Rebalance) -> serde_json::Value {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use base::Monotonic;
+    use types::Monotonic;
 
     const NOW: Now = Now { mono: Monotonic(1), wall: Timestamp(7) };
 

@@ -1,5 +1,5 @@
 //! The group coordinator. [`Groups`] is all groups of one partition of `__consumer_offsets`: an rsm
-//! [`Machine`](rsm::Machine) whose records are Kafka's own.
+//! [`Machine`](coordinator_core::Machine) whose records are Kafka's own.
 //!
 //! Invariants: everything that a record holds changes only by records. Sessions, members that wait and deadlines are
 //! beside it, and clients rebuild them after a move of the coordinator. A reply never tells of an offset that is not
@@ -39,7 +39,7 @@ pub use reading::{ReadTopic, Reading};
 pub use record::Record;
 pub use settings::Settings;
 
-use base::{ErrorCode, Refusal};
+use coordinator_core::Effects;
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::join_group_request::JoinGroupRequest;
@@ -47,7 +47,7 @@ use protocol::messages::leave_group_request::LeaveGroupRequest;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use protocol::messages::sync_group_request::SyncGroupRequest;
-use rsm::Effects;
+use types::{ErrorCode, Refusal};
 
 /// The classic protocol's requests.
 impl Groups {

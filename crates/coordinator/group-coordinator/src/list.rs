@@ -4,15 +4,15 @@ use crate::classic::{CONSUMER_PROTOCOL_TYPE, State};
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use crate::offsets::Offsets;
 use crate::{ClassicGroup, refuse, share, streams};
-use base::{ErrorCode, Refusal};
+use coordinator_core::Effects;
 use protocol::extension::GROUP_JOURNAL;
 use protocol::messages::delete_groups_response::DeletableGroupResult;
 use protocol::messages::describe_groups_response::{DescribedGroup, DescribedGroupMember};
 use protocol::messages::list_groups_response::ListedGroup;
 use protocol::wire::UnknownTags;
-use rsm::Effects;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use types::{ErrorCode, Refusal};
 
 /// From this version on DescribeGroups calls a missing group missing; before, it is a dead one.
 const DESCRIBE_NOT_FOUND_FROM: i16 = 6;

@@ -1,8 +1,8 @@
 //! The rules of membership that the groups of KIP-848, KIP-932 and KIP-1071 have in common, in Kafka's words.
 
 use crate::record::RECORD_BYTES_MAX;
-use base::{ErrorCode, Refusal};
 use std::borrow::Cow;
+use types::{ErrorCode, Refusal};
 
 /// Bytes that a name takes besides its letters, about.
 const NAME_BYTES: usize = 8;

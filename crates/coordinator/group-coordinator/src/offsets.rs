@@ -6,13 +6,13 @@
 mod commit;
 
 use crate::Record;
-use base::{ProducerId, Uuid};
+use coordinator_core::{Origin, Outcome};
 use protocol::messages::offset_commit_key::OffsetCommitKey;
 use protocol::messages::offset_commit_value::OffsetCommitValue;
-use rsm::{Origin, Outcome};
 use std::borrow::Cow;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
+use types::{ProducerId, Uuid};
 
 /// An offset that a group has committed.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -4,10 +4,10 @@ use crate::classic::ClassicGroup;
 use crate::groups::{Group, Groups};
 use crate::journal::Owners;
 use crate::offsets::{Committed, TopicOffsets};
-use base::Uuid;
 use metadata::TopicImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::Uuid;
 
 /// A group as those see it who count what it has left.
 #[derive(Clone, Debug, PartialEq, Eq)]

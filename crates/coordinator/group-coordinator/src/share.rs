@@ -33,8 +33,8 @@ pub(crate) use step::Step;
 use crate::assignor::TopicPartitions;
 use crate::groups::Group;
 use crate::record::Record;
-use base::{ErrorCode, Refusal};
 use std::collections::{BTreeMap, BTreeSet};
+use types::{ErrorCode, Refusal};
 
 /// The epoch of a member that leaves.
 const LEAVE: i32 = -1;

@@ -6,9 +6,9 @@ use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Timer};
 use crate::journal::Journal;
 use crate::record::Record;
-use base::Monotonic;
+use coordinator_core::{Effects, Now};
 use metadata::MetadataImage;
-use rsm::{Effects, Now};
+use types::Monotonic;
 
 /// A group that is a fold over its records.
 pub(crate) trait KeptGroup: Default {

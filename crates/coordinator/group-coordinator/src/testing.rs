@@ -1,13 +1,13 @@
 //! A shard with a log in memory that commits at once, and clients that say what they were told.
 
 use crate::{Groups, Record, Reply, RequestContext, Settings};
-use base::{ErrorCode, Monotonic, Offset, Refusal, SeededRng, Timestamp, Uuid};
+use coordinator_core::{Effects, Now, Origin, Shard, Ticket};
 use metadata::MetadataImage;
 use protocol::messages as m;
-use rsm::{Effects, Now, Origin, Shard, Ticket};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::{ErrorCode, Monotonic, Offset, Refusal, SeededRng, Timestamp, Uuid};
 
 /// A shard under test.
 pub(crate) struct World {

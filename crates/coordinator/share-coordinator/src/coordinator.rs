@@ -10,13 +10,13 @@ mod record;
 pub use record::Record;
 
 use crate::{Key, StateBatch};
-use base::{ErrorCode, Refusal, Uuid};
+use coordinator_core::{Effects, Machine, Now, Origin, Outcome, Ticket};
 use metadata::MetadataImage;
 use protocol::messages::share_snapshot_value::ShareSnapshotValue;
 use protocol::messages::share_update_value::ShareUpdateValue;
 use record::{of_snapshot, of_update, to_snapshot, to_update};
-use rsm::{Effects, Machine, Now, Origin, Outcome, Ticket};
 use std::collections::{BTreeMap, BTreeSet};
+use types::{ErrorCode, Refusal, Uuid};
 
 /// The start of a group that has not begun: its leader looks up where it begins.
 pub const NO_START: i64 = -1;
@@ -401,7 +401,7 @@ impl Machine for ShareStates {
     }
 
     /// Clients cannot write here, and so there are no transactions.
-    fn end_transaction(&mut self, _: base::ProducerId, _: Outcome) {}
+    fn end_transaction(&mut self, _: types::ProducerId, _: Outcome) {}
 
     fn on_loaded(&mut self, _: Now, _: &mut Effects<Self>) {}
 

@@ -22,9 +22,9 @@ pub use partition::{
 };
 pub use sessions::{Session, Sessions};
 
-use base::Uuid;
 use std::fmt;
 use std::sync::Arc;
+use types::Uuid;
 
 /// A partition as one share group reads it.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -87,7 +87,7 @@ mod tests {
 
     #[test]
     fn a_key_is_read_as_it_is_written() {
-        let key = Key { group: "a:b".into(), topic: base::Uuid(7), partition: 3 };
+        let key = Key { group: "a:b".into(), topic: types::Uuid(7), partition: 3 };
         assert_eq!(Key::parse(&key.to_string()), Some(key));
         for wrong in ["", "a", "a:3", ":AAAAAAAAAAAAAAAAAAAABw:3", "a:AAAAAAAAAAAAAAAAAAAABw:x", "a:-:3"] {
             assert_eq!(Key::parse(wrong), None, "{wrong}");

@@ -21,9 +21,9 @@ pub use acquire::{AcquireMode, Acquired, LogBatch, Wish};
 pub use ordered::Keyed;
 
 use crate::{StateBatch, delivery_state};
-use base::Monotonic;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::Monotonic;
 
 /// The group's settings that a leader heeds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -3,9 +3,9 @@
 //! ShareFetch and ShareAcknowledge of a member count one epoch together. A session ends with the connection that it was
 //! begun on.
 
-use base::{ErrorCode, Refusal, Uuid};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::{ErrorCode, Refusal, Uuid};
 
 /// The epoch that begins a session.
 pub const FIRST: i32 = 0;
@@ -171,8 +171,8 @@ impl Session {
 #[cfg(test)]
 mod tests {
     use super::{FINAL, Place, Sessions};
-    use base::{ErrorCode, Refusal, Uuid};
     use std::sync::Arc;
+    use types::{ErrorCode, Refusal, Uuid};
 
     fn place(index: i32) -> Place {
         (Uuid(1), index)

@@ -6,8 +6,8 @@
 use crate::entry::{Entry, Partitions, State};
 use crate::waiting::Request;
 use crate::{Reply, TransactionalId, Transactions};
-use base::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
-use rsm::{Effects, Now, Outcome, Ticket, Transaction};
+use coordinator_core::{Effects, Now, Outcome, Ticket, Transaction};
+use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
 
 /// How long a partition that could not be told is left alone.
 const TELL_AGAIN_MS: i64 = 20;

@@ -2,11 +2,11 @@
 
 use crate::waiting::Waiting;
 use crate::{Markers, TransactionalId};
-use base::{Monotonic, ProducerEpoch, ProducerId, Timestamp};
+use coordinator_core::{Outcome, Transaction};
 use protocol::messages::transaction_log_value::{PartitionsSchema, TransactionLogValue};
-use rsm::{Outcome, Transaction};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use types::{Monotonic, ProducerEpoch, ProducerId, Timestamp};
 
 /// From this epoch on a producer gets another id for its next transaction, so that there is always one left to fence it
 /// with.

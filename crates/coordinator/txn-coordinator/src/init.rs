@@ -3,8 +3,8 @@
 use crate::entry::{Entry, State, is_used_up};
 use crate::waiting::Request;
 use crate::{Reply, TransactionalId, Transactions};
-use base::{ErrorCode, ProducerEpoch, ProducerId, Refusal, Timestamp};
-use rsm::{Effects, Now, Ticket, Transaction};
+use coordinator_core::{Effects, Now, Ticket, Transaction};
+use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal, Timestamp};
 
 /// A producer that wants to write under a transactional id.
 #[derive(Clone, Debug)]

@@ -25,10 +25,10 @@ pub use list::Filter;
 pub use partitions::Add;
 pub use record::Record;
 
-use base::{ErrorCode, ProducerId};
-use rsm::{Effects, Machine, Now, Origin, Outcome, Transaction};
+use coordinator_core::{Effects, Machine, Now, Origin, Outcome, Transaction};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::{ErrorCode, ProducerId};
 
 /// The name under which a producer's transactions are known, whichever process it runs in.
 pub type TransactionalId = Arc<str>;

@@ -2,8 +2,8 @@
 
 use crate::entry::{Entry, State};
 use crate::{Record, Reply, Timer, TransactionalId, Transactions};
-use base::ProducerId;
-use rsm::{Effects, Now, Ticket};
+use coordinator_core::{Effects, Now, Ticket};
+use types::ProducerId;
 
 /// Which transactional ids are listed; an empty list means all.
 #[derive(Clone, Debug, Default)]

@@ -3,8 +3,8 @@
 use crate::entry::{Entry, State};
 use crate::waiting::Request;
 use crate::{Reply, TransactionalId, Transactions};
-use base::{ErrorCode, Refusal};
-use rsm::{Effects, Now, Ticket, Transaction};
+use coordinator_core::{Effects, Now, Ticket, Transaction};
+use types::{ErrorCode, Refusal};
 
 /// Partitions that a producer writes to, or wants to.
 #[derive(Clone, Debug)]

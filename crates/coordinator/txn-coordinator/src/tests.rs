@@ -4,9 +4,9 @@ mod kafka;
 mod machine;
 
 use crate::{Add, End, Init, Markers, Partitions, Reply, Settings, State, TransactionalId, Transactions};
-use base::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Timestamp};
-use rsm::{Effects, Now, Origin, Outcome, Shard, Ticket, Transaction};
+use coordinator_core::{Effects, Now, Origin, Outcome, Shard, Ticket, Transaction};
 use std::collections::BTreeMap;
+use types::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Timestamp};
 
 /// A producer and its epoch in few words.
 pub(super) fn producer(id: i64, epoch: i16) -> Transaction {

@@ -2,8 +2,8 @@
 //! again after 20 to 100 ms; here they wait for the few ms that it takes.
 
 use crate::{Add, End, Init, Reply, Timer, TransactionalId, Transactions};
-use base::{ErrorCode, Monotonic, Refusal};
-use rsm::{Effects, Now, Ticket};
+use coordinator_core::{Effects, Now, Ticket};
+use types::{ErrorCode, Monotonic, Refusal};
 
 /// How long a request waits at most: a partition may have no leader for a while.
 const WAIT_MS_MAX: i64 = 1_000;

@@ -1,11 +1,11 @@
 //! The memory of a transactional id with an open transaction. In a process of its own, for it counts the whole heap.
 
-use base::{Monotonic, Offset, ProducerId, Timestamp};
-use rsm::{Effects, Now, Shard, Ticket};
-use txn::{Add, Init, Reply, Settings, TransactionalId, Transactions};
+use coordinator_core::{Effects, Now, Shard, Ticket};
+use thalweg_txn_coordinator::{Add, Init, Reply, Settings, TransactionalId, Transactions};
+use types::{Monotonic, Offset, ProducerId, Timestamp};
 
 #[global_allocator]
-static ALLOCATOR: allocations::Counting = allocations::Counting;
+static ALLOCATOR: counting_allocator::Counting = counting_allocator::Counting;
 
 const IDS: i64 = 100_000;
 const BYTES_MAX: i64 = 1_024;
@@ -36,7 +36,7 @@ impl Committed {
 fn an_open_transaction_takes_at_most_a_kilobyte() {
     let mut log = Committed { shard: Shard::new(Transactions::new(Settings::default(), 2)), end: 0, asked: 0 };
     log.shard.open(NOW, Offset::ZERO, Offset::ZERO);
-    let before = allocations::live_bytes();
+    let before = counting_allocator::live_bytes();
     for number in 0..IDS {
         let id: TransactionalId = format!("an-application-of-average-name-{number}").into();
         let spare = Some(ProducerId(number));
@@ -47,6 +47,6 @@ fn an_open_transaction_takes_at_most_a_kilobyte() {
         let add = Add { id, producer, partitions, verifies: false, client_version: 2 };
         log.ask(|machine, ticket, effects| machine.add(NOW, ticket, add, effects));
     }
-    let each = (allocations::live_bytes() - before) / IDS;
+    let each = (counting_allocator::live_bytes() - before) / IDS;
     assert!(each <= BYTES_MAX, "{each} bytes for each of {IDS} ids");
 }

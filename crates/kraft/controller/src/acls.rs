@@ -2,7 +2,6 @@
 
 use crate::{Controller, Decision, VersionedRecord};
 use authorizer::{Acl, Filter, Operation, Pattern, Permission, ResourceType};
-use base::{ErrorCode, Refusal, Uuid};
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
@@ -11,6 +10,7 @@ use protocol::messages::delete_acls_response::{DeleteAclsFilterResult, DeleteAcl
 use protocol::messages::remove_access_control_entry_record::RemoveAccessControlEntryRecord;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use types::{ErrorCode, Refusal, Uuid};
 
 /// ACLs that one request may add or remove: all of them are one batch of the metadata log.
 const CHANGES_MAX: usize = 10_000;
@@ -160,16 +160,16 @@ fn own(text: &str) -> Cow<'static, str> {
 #[cfg(test)]
 mod tests {
     use crate::{Controller, Settings};
-    use base::{ErrorCode, SeededRng};
     use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
     use protocol::messages::feature_level_record::FeatureLevelRecord;
     use std::collections::BTreeMap;
+    use types::{ErrorCode, SeededRng};
 
     /// Seen in Kafka 4.4.0: hosts may be ranges from metadata.version 4.4-IV1 on, and anything else is taken.
     #[test]
     fn kafka_4_4_0_ranges_of_hosts_need_their_metadata_version() {
         let settings = Settings {
-            node_id: base::NodeId(1),
+            node_id: types::NodeId(1),
             cluster_id: "c".to_owned(),
             num_partitions: 1,
             default_replication_factor: 1,

@@ -2,7 +2,6 @@
 
 use crate::partition_change::Wish;
 use crate::{Controller, Decision, VersionedRecord};
-use base::{BrokerEpoch, ErrorCode, Monotonic, NodeId, Offset, Refusal, Uuid};
 use metadata::{BrokerRegistration, MetadataImage, MetadataVersion, PartitionRegistration, TopicImage, is_online_dir};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
@@ -16,6 +15,7 @@ use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_broker_response::UnregisterBrokerResponse;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::{BrokerEpoch, ErrorCode, Monotonic, NodeId, Offset, Refusal, Uuid};
 
 /// A broker may miss so many heartbeats, however seldom it sends them: those of Apache Kafka do so every 2 s, and our
 /// sessions are shorter than theirs.

@@ -1,15 +1,15 @@
 //! Changing the quotas of clients (KIP-546), with the checks of Kafka's controller.
 
 use crate::{Controller, Decision};
-use base::{ErrorCode, Refusal};
 use metadata::QuotaEntity;
 use protocol::messages::alter_client_quotas_request::{self as asked, AlterClientQuotasRequest};
 use protocol::messages::alter_client_quotas_response::{self as told, AlterClientQuotasResponse};
 use protocol::messages::client_quota_record::{ClientQuotaRecord, EntityData};
-use quotas::{EntityKind, Quota};
+use quota::{EntityKind, Quota};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::net::IpAddr;
+use types::{ErrorCode, Refusal};
 
 /// How far a whole number may be off in the message, which has only numbers with fractions.
 const EPSILON: f64 = 1e-6;
@@ -94,8 +94,8 @@ fn invalid<T>(why: impl Into<Cow<'static, str>>) -> Result<T, Refusal> {
     Err(Refusal::new(ErrorCode::InvalidRequest, why))
 }
 
-fn entity(parts: &[asked::EntityData<'_>]) -> Result<quotas::Entity, Refusal> {
-    let mut entity = quotas::Entity::new();
+fn entity(parts: &[asked::EntityData<'_>]) -> Result<quota::Entity, Refusal> {
+    let mut entity = quota::Entity::new();
     for part in parts {
         let Some(kind) = EntityKind::named(&part.entity_type) else {
             return invalid(format!("Unhandled client quota entity type: {}", part.entity_type));
@@ -116,7 +116,7 @@ fn entity(parts: &[asked::EntityData<'_>]) -> Result<quotas::Entity, Refusal> {
     }
 }
 
-fn check_value(entity: &quotas::Entity, key: &str, value: f64) -> Result<(), Refusal> {
+fn check_value(entity: &quota::Entity, key: &str, value: f64) -> Result<(), Refusal> {
     let is_of_ip = entity.contains_key(&EntityKind::Ip);
     let quota = Quota::named(key).filter(|quota| (*quota == Quota::ConnectionCreationRate) == is_of_ip);
     let Some(quota) = quota else { return invalid(format!("Invalid configuration key {key}")) };

@@ -3,7 +3,6 @@
 use crate::dead_letters::{self, DeadLetterAuthor};
 use crate::internal_topics::InternalTopic;
 use crate::{Controller, Decision, VersionedRecord};
-use base::{ErrorCode, NodeId, Refusal};
 use config::{
     Honoured, Kind, Origin, Row, Update, changeable_row, changed_list, check_listener_config, client_metrics_row,
     group_row, is_of_listener, is_of_store, node_row, topic_row, validate_topic, words,
@@ -17,6 +16,7 @@ use protocol::messages::incremental_alter_configs_request::IncrementalAlterConfi
 use protocol::messages::incremental_alter_configs_response::{self, IncrementalAlterConfigsResponse};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use types::{ErrorCode, NodeId, Refusal};
 
 mod kind {
     pub(super) const TOPIC: i8 = 2;

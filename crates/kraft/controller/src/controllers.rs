@@ -2,7 +2,6 @@
 //! metadata.version 3.7-IV0 on they stand in the log.
 
 use crate::{Controller, Decision, VersionedRecord};
-use base::{ErrorCode, NodeId, Refusal};
 use metadata::MetadataVersion;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use protocol::messages::controller_registration_response::ControllerRegistrationResponse;
@@ -11,6 +10,7 @@ use protocol::messages::unregister_controller_record::UnregisterControllerRecord
 use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use protocol::messages::unregister_controller_response::UnregisterControllerResponse;
 use std::borrow::Cow;
+use types::{ErrorCode, NodeId, Refusal};
 
 impl Controller {
     /// Takes down what a controller says of itself, and writes the record that the log lacks of it, if the cluster's

@@ -1,11 +1,11 @@
 //! Which log dir each replica is in (KIP-858).
 
 use crate::{Controller, Decision, VersionedRecord};
-use base::{BrokerEpoch, ErrorCode, NodeId, Refusal, Uuid};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use protocol::messages::assign_replicas_to_dirs_response::{self as answer, AssignReplicasToDirsResponse};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::metadata_record::MetadataRecord;
+use types::{BrokerEpoch, ErrorCode, NodeId, Refusal, Uuid};
 
 /// Puts the replicas of `node` that `records` make, and that are in no log dir yet, where `choose` says. In KIP-858 the
 /// broker says so when it has made them. One that shares its process with the controller can say it at once, and then

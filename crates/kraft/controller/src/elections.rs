@@ -2,12 +2,12 @@
 
 use crate::partition_change::{Elect, Wish, change};
 use crate::{Controller, Decision, VersionedRecord};
-use base::{ErrorCode, NodeId, Refusal};
 use metadata::{ELIGIBLE_REPLICAS, PartitionRegistration, TopicImage};
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use protocol::messages::elect_leaders_response::{ElectLeadersResponse, PartitionResult, ReplicaElectionResult};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use std::borrow::Cow;
+use types::{ErrorCode, NodeId, Refusal};
 
 /// Types of resources that have configs.
 const TOPIC_CONFIGS: i8 = 2;

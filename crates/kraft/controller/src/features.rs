@@ -1,12 +1,12 @@
 //! Changing finalized feature levels (KIP-584, KIP-778).
 
 use crate::{Controller, Decision, VersionedRecord};
-use base::{ErrorCode, Refusal};
 use metadata::{ELIGIBLE_REPLICAS, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, supported_feature};
 use protocol::messages::feature_level_record::FeatureLevelRecord;
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use protocol::messages::update_features_response::{UpdatableFeatureResult, UpdateFeaturesResponse};
 use std::borrow::Cow;
+use types::{ErrorCode, Refusal};
 
 /// Kafka's words before the reason of a refusal.
 const ALL_FAILED: &str = "The update failed for all features since the following feature had an error: ";

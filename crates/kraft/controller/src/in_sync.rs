@@ -2,11 +2,11 @@
 
 use crate::partition_change::Wish;
 use crate::{Controller, Decision, VersionedRecord};
-use base::{BrokerEpoch, ErrorCode, NodeId, Refusal};
 use metadata::{PartitionRegistration, TopicImage};
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, PartitionData};
 use protocol::messages::alter_partition_response::{self as answer, AlterPartitionResponse};
 use protocol::messages::partition_change_record::PartitionChangeRecord;
+use types::{BrokerEpoch, ErrorCode, NodeId, Refusal};
 
 impl Controller {
     /// Decides for each partition by itself. The answer says what holds now, which may be less than was asked for.

@@ -3,8 +3,8 @@
 //! Apache Kafka accepts all of these changes. Adding partitions moves keys to partitions that do not have their state,
 //! and retention or a wrong cleanup policy deletes state that is still in use.
 
-use base::{ErrorCode, Refusal};
 use std::collections::BTreeMap;
+use types::{ErrorCode, Refusal};
 
 type Configs = BTreeMap<String, String>;
 

@@ -31,7 +31,6 @@ pub use requests::{Asked, ControllerRequest, FREE, Spend};
 pub use scram::scram_record;
 pub use tokens::TokenRules;
 
-use base::{BrokerEpoch, Monotonic, NodeId, Offset, Refusal, SeededRng, Uuid};
 use metadata::{Changes, ELIGIBLE_REPLICAS, METADATA_VERSION, MetadataImage, MetadataVersion};
 use protocol::messages::abort_transaction_record::AbortTransactionRecord;
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
@@ -45,6 +44,7 @@ use protocol::messages::register_controller_record::RegisterControllerRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::{BrokerEpoch, Monotonic, NodeId, Offset, Refusal, SeededRng, Uuid};
 
 /// Producer ids that a broker gets at a time.
 pub const PRODUCER_ID_BLOCK: i32 = 1_000;
@@ -201,7 +201,7 @@ impl Controller {
         let first = self.image.next_producer_id();
         let Some(next_producer_id) = first.checked_add(i64::from(PRODUCER_ID_BLOCK)) else {
             let why = "all producer ids are given out";
-            return Err(Refusal::new(base::ErrorCode::UnknownServerError, why));
+            return Err(Refusal::new(types::ErrorCode::UnknownServerError, why));
         };
         let record = ProducerIdsRecord {
             broker_id: request.broker_id,

@@ -9,9 +9,9 @@
 //! `min.insync.replicas` in sync nothing more is confirmed, so replicas that leave from then on have everything too,
 //! and may lead again.
 
-use base::{LeaderEpoch, NodeId, Uuid};
 use metadata::PartitionRegistration;
 use protocol::messages::partition_change_record::PartitionChangeRecord;
+use types::{LeaderEpoch, NodeId, Uuid};
 
 /// Which leader is wanted.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -195,8 +195,8 @@ fn difference(
 #[cfg(test)]
 mod tests {
     use super::{Elect, Replicas, Wish, change};
-    use base::{LeaderEpoch, NodeId, Uuid};
     use metadata::PartitionRegistration;
+    use types::{LeaderEpoch, NodeId, Uuid};
 
     fn nodes(ids: &[i32]) -> Vec<NodeId> {
         ids.iter().copied().map(NodeId).collect()

@@ -1,7 +1,7 @@
 //! Which brokers get the replicas of a new partition: spread over racks, then brokers, beginning at a random one.
 
-use base::{NodeId, SeededRng};
 use std::collections::BTreeMap;
+use types::{NodeId, SeededRng};
 
 /// A broker that can take replicas.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -50,8 +50,8 @@ fn replicas(ring: &[(usize, &Usable)], leader: usize, factor: usize) -> Vec<Node
 #[cfg(test)]
 mod tests {
     use super::{Usable, place};
-    use base::{NodeId, SeededRng};
     use std::collections::BTreeSet;
+    use types::{NodeId, SeededRng};
 
     /// Brokers 0, 1, .. in the racks that the letters name; a capital one is away.
     fn brokers(racks: &str) -> Vec<Usable> {

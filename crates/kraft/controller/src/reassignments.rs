@@ -2,7 +2,6 @@
 
 use crate::partition_change::{Replicas, Wish};
 use crate::{Controller, Decision, VersionedRecord};
-use base::{ErrorCode, NodeId, Refusal, Uuid};
 use metadata::{PartitionRegistration, TopicImage};
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition,
@@ -16,6 +15,7 @@ use protocol::messages::list_partition_reassignments_response::{
 };
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use std::borrow::Cow;
+use types::{ErrorCode, NodeId, Refusal, Uuid};
 
 impl Controller {
     /// AlterPartitionReassignments: each partition by itself.

@@ -2,7 +2,6 @@
 //! other nodes alike.
 
 use crate::{Controller, DeadLetterAuthor, Decision};
-use base::{Monotonic, Offset, Refusal, Timestamp};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
 use protocol::messages::alter_configs_request::AlterConfigsRequest;
@@ -29,6 +28,7 @@ use protocol::messages::unregister_controller_request::UnregisterControllerReque
 use protocol::messages::update_features_request::UpdateFeaturesRequest;
 use protocol::wire::Request;
 use std::net::IpAddr;
+use types::{Monotonic, Offset, Refusal, Timestamp};
 
 /// Pays for so many partitions that are made or deleted, or says why the asker may not have them now (KIP-599).
 pub type Spend<'a> = &'a dyn Fn(usize) -> Result<(), Refusal>;

@@ -4,7 +4,7 @@
 //! words are Kafka's.
 
 use crate::{Controller, Decision, VersionedRecord};
-use base::{ErrorCode, Refusal};
+use auth::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramHash};
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
 };
@@ -13,9 +13,9 @@ use protocol::messages::alter_user_scram_credentials_response::{
 };
 use protocol::messages::remove_user_scram_credential_record::RemoveUserScramCredentialRecord;
 use protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
-use security::{ITERATIONS_MAX, ITERATIONS_MIN, ScramCredential, ScramHash};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::{ErrorCode, Refusal};
 
 /// The record of a credential.
 #[must_use]
@@ -118,11 +118,11 @@ fn check(user: &str, mechanism: i8) -> Result<ScramHash, Refusal> {
 mod tests {
     use super::*;
     use crate::Settings;
-    use base::SeededRng;
+    use types::SeededRng;
 
     fn controller() -> Controller {
         let settings = Settings {
-            node_id: base::NodeId(1),
+            node_id: types::NodeId(1),
             cluster_id: "c".to_owned(),
             num_partitions: 1,
             default_replication_factor: 1,

@@ -3,7 +3,6 @@ mod log_dirs;
 mod refusals;
 
 use crate::{Controller, Decision, Settings};
-use base::{ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Uuid};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::assign_replicas_to_dirs_request::{self as assign, AssignReplicasToDirsRequest};
 use protocol::messages::begin_transaction_record::BeginTransactionRecord;
@@ -23,6 +22,7 @@ use protocol::messages::register_controller_record::RegisterControllerRecord;
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::{ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Uuid};
 
 /// A controller whose decisions are applied as soon as they are made.
 struct Rig {
@@ -38,7 +38,7 @@ impl Rig {
     /// With configs of the node's file.
     fn with_file(brokers: i32, file: &[(&str, &str)]) -> Rig {
         let settings = Settings {
-            node_id: base::NodeId(1),
+            node_id: types::NodeId(1),
             cluster_id: "c".into(),
             num_partitions: 2,
             default_replication_factor: 1,

@@ -2,8 +2,8 @@
 //! Kafka's.
 
 use crate::{Asked, Controller, Decision, VersionedRecord};
+use auth::TokenKey;
 use authorizer::Principal;
-use base::{ErrorCode, Refusal, Timestamp};
 use protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
 use protocol::messages::create_delegation_token_response::CreateDelegationTokenResponse;
 use protocol::messages::delegation_token_record::DelegationTokenRecord;
@@ -12,8 +12,8 @@ use protocol::messages::expire_delegation_token_response::ExpireDelegationTokenR
 use protocol::messages::remove_delegation_token_record::RemoveDelegationTokenRecord;
 use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
 use protocol::messages::renew_delegation_token_response::RenewDelegationTokenResponse;
-use security::TokenKey;
 use std::borrow::Cow;
+use types::{ErrorCode, Refusal, Timestamp};
 
 /// Tokens that one user may have made: they are in every node's memory, and any user may make some (S47).
 const TOKENS_MAX: usize = 10_000;

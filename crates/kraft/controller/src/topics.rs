@@ -3,7 +3,6 @@
 use crate::internal_topics::InternalTopic;
 use crate::placement::{Usable, place};
 use crate::{Controller, Decision, Spend, VersionedRecord};
-use base::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Refusal, Uuid};
 use config::{ConfigSource, Origin, Overrides, describe_topic, validate_topic};
 use metadata::{
     BrokerRegistration, PartitionRegistration, TopicImage, check_topic_name, has_collision, partition_record,
@@ -19,6 +18,7 @@ use protocol::messages::remove_topic_record::RemoveTopicRecord;
 use protocol::messages::topic_record::TopicRecord;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Refusal, Uuid};
 
 /// The most partitions that one request may make, so that its records fit into a batch of the metadata log.
 const PARTITIONS_PER_REQUEST_MAX: usize = 10_000;

@@ -2,8 +2,8 @@
 
 use crate::image::MetadataImage;
 use crate::topics::TopicImage;
-use base::{NodeId, Uuid};
 use std::collections::BTreeSet;
+use types::{NodeId, Uuid};
 
 /// Names of changed things; what became of them is in the image.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -3,7 +3,6 @@
 use crate::changes::Changes;
 use crate::features::{METADATA_VERSION, MetadataVersion};
 use crate::topics::{PartitionRegistration, Topics};
-use base::{BrokerEpoch, LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 use imbl::OrdMap;
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::client_quota_record::EntityData;
@@ -16,6 +15,7 @@ use protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::{BrokerEpoch, LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// The last record that an image contains.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

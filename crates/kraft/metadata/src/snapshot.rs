@@ -3,7 +3,6 @@
 use crate::features::{METADATA_VERSION, MetadataVersion};
 use crate::image::MetadataImage;
 use crate::topics::{PartitionRegistration, TopicImage};
-use base::NodeId;
 use protocol::messages::client_quota_record::{ClientQuotaRecord, EntityData};
 use protocol::messages::config_record::ConfigRecord;
 use protocol::messages::feature_level_record::FeatureLevelRecord;
@@ -12,6 +11,7 @@ use protocol::messages::producer_ids_record::ProducerIdsRecord;
 use protocol::messages::topic_record::TopicRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::borrow::Cow;
+use types::NodeId;
 
 type Versioned = (MetadataRecord<'static>, i16);
 
@@ -109,7 +109,7 @@ fn push_topic(out: &mut Vec<Versioned>, topic: &TopicImage, version: MetadataVer
 /// A partition as a record of this metadata.version.
 #[must_use]
 pub fn partition_record(
-    topic_id: base::Uuid,
+    topic_id: types::Uuid,
     partition_id: i32,
     partition: &PartitionRegistration,
     version: MetadataVersion,

@@ -1,8 +1,8 @@
 //! Topics and partitions.
 
-use base::{LeaderEpoch, NodeId, Uuid};
 use imbl::OrdMap;
 use std::sync::Arc;
+use types::{LeaderEpoch, NodeId, Uuid};
 
 /// A partition as the controller has decided it.
 #[derive(Clone, Debug, PartialEq, Eq)]

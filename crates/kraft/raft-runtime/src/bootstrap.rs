@@ -1,14 +1,14 @@
 //! The snapshot that a formatted node begins with; [`load`](crate::load()) reads it.
 
 use crate::METADATA_DIR;
-use base::Timestamp;
 use controller::VersionedRecord;
 use metadata::{METADATA_VERSION, MetadataVersion};
+use partition_log::{Disk, DiskError};
 use protocol::messages::feature_level_record::FeatureLevelRecord;
 use raft::{SnapshotId, SnapshotWriter};
 use record::control::Voters;
 use std::path::Path;
-use storage::{Disk, DiskError};
+use types::Timestamp;
 
 /// The record that gives a feature its first level.
 #[must_use]

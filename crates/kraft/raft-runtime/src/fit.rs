@@ -1,9 +1,9 @@
 //! Checks at start that a node's configuration fits the quorum that its disk remembers.
 
 use crate::load::Loaded;
-use base::NodeId;
 use config::NodeConfig;
 use protocol::metadata_record::MetadataRecord;
+use types::NodeId;
 
 impl Loaded {
     /// Checks that the node can take its place in the quorum with this configuration.

@@ -32,19 +32,19 @@ use crate::state_lock::{StateGuard, StateLock};
 use crate::turns::{Inbox, Respond};
 use crate::unanswered::Unanswered;
 use arc_swap::ArcSwap;
-use base::{Awaited, Clock, ErrorCode, NodeId, Offset, Refusal, Timestamp, Uuid};
 use controller::{Controller, Decision, VersionedRecord};
-use disks::{Commit, Committer};
+use log_dirs::{Commit, Committer};
 use metadata::{MetadataImage, Provenance};
-use net::Peers;
+use network::Peers;
+use partition_log::{Disk, DiskError, Log, SyncTicket, WriteAhead};
 use protocol::metadata_record::MetadataRecord;
 use raft::{Input, Output, Quorum, RequestId};
 use std::collections::{BTreeMap, VecDeque};
 use std::ops::Deref;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock, Weak};
-use storage::{Disk, DiskError, Log, SyncTicket, WriteAhead};
 use tokio::sync::Notify;
+use types::{Awaited, Clock, ErrorCode, NodeId, Offset, Refusal, Timestamp, Uuid};
 
 pub use bootstrap::{feature_level, first_levels, write_bootstrap};
 pub use controller::scram_record;
@@ -423,7 +423,7 @@ impl MetadataQuorum {
         self.write_deferred(inner)?;
         if let Some(ticket) = inner.log.ticket()? {
             let write_ahead = Some(self.around.write_ahead.as_ref());
-            storage::commit(self.disk.as_ref(), &self.dir, write_ahead, std::slice::from_ref(&ticket))?;
+            partition_log::commit(self.disk.as_ref(), &self.dir, write_ahead, std::slice::from_ref(&ticket))?;
             inner.unsynced = false;
             self.durable(inner, &ticket)?;
         }
@@ -482,9 +482,9 @@ impl MetadataQuorum {
     pub fn flush(&self) -> Result<(), DiskError> {
         let Some(ticket) = self.inner.lock().log.flush_ticket()? else { return Ok(()) };
         let (disk, tickets) = (self.disk.as_ref(), std::slice::from_ref(&ticket));
-        storage::flush_files(disk, &self.dir, tickets)?;
+        partition_log::flush_files(disk, &self.dir, tickets)?;
         self.inner.lock().log.name_flushed(&ticket)?;
-        storage::flush_names(disk, &self.dir, tickets)?;
+        partition_log::flush_names(disk, &self.dir, tickets)?;
         // A round beside this may have met an error first, which these syncs were then not told of.
         self.around.write_ahead.settle()?;
         self.inner.lock().log.on_flushed(&ticket)

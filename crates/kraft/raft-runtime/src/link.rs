@@ -3,16 +3,16 @@
 
 use crate::state_lock::StateGuard;
 use crate::{Inner, MetadataQuorum};
-use base::{Awaited, Clock, ErrorCode, NodeId, Refusal};
 use controller::{Asked, ControllerRequest, Decision, FREE, Spend, VersionedRecord};
 use metadata::MetadataImage;
-use net::{Address, Outbound, PeerError, Peers};
+use network::{Address, Outbound, PeerError, Peers};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
 use protocol::wire::{Encode, Request};
 use std::net::IpAddr;
 use std::sync::Arc;
 use std::time::Duration;
+use types::{Awaited, Clock, ErrorCode, NodeId, Refusal};
 
 /// Decides at once where new replicas of this node go. From another node's controller they come without a place, and
 /// the node says where it has put them (KIP-858).
@@ -280,7 +280,7 @@ impl ControllerLink {
     fn decide<R: ControllerRequest>(
         &self,
         controller: &mut controller::Controller,
-        log_end: base::Offset,
+        log_end: types::Offset,
         (version, by): (i16, Asker<'_>),
         request: &R,
     ) -> Result<Decision<R::Response<'static>>, Refusal> {

@@ -2,12 +2,12 @@
 
 use super::{METADATA_DIR, METADATA_TOPIC};
 use crate::nodes::Nodes;
-use base::{LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
 use config::NodeConfig;
 use controller::{Controller, VersionedRecord};
-use disks::RecoveryProgress;
+use log_dirs::RecoveryProgress;
 use metadata::{Changes, MetadataImage, Provenance};
-use net::Address;
+use network::Address;
+use partition_log::{Disk, DiskError, Log, LogConfig, LogError, LogOptions, OffsetCheckpoint, checkpoint_name};
 use protocol::metadata_record::MetadataRecord;
 use raft::{
     ElectionState, EpochEnd, LogEpochs, Quorum, Settings, SnapshotId, SnapshotReader, Timing, VoterHistory, VoterSet,
@@ -18,7 +18,7 @@ use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{Disk, DiskError, Log, LogConfig, LogError, LogOptions, OffsetCheckpoint, checkpoint_name};
+use types::{LeaderEpoch, NodeId, Offset, TopicPartition, Uuid};
 
 /// A record of the metadata log may decompress to no more than this.
 const DECOMPRESSED_MAX: usize = 64 << 20;
@@ -442,14 +442,14 @@ fn election_state(disk: &dyn Disk, dir: &Path, last_epoch: LeaderEpoch) -> Resul
 #[cfg(test)]
 mod tests {
     use super::{METADATA_TOPIC, fit_to_snapshot, floor, forget_recovery_point, log_epochs, timing};
-    use base::{LeaderEpoch, Offset, Timestamp, TopicPartition};
     use config::{NodeConfig, Properties};
+    use partition_log::{Disk, FaultyMemDisk, Log, LogConfig, LogOptions, OffsetCheckpoint, checkpoint_name};
     use raft::{EpochEnd, SnapshotId};
     use record::{BatchBuilder, BatchOptions, NewRecord};
     use std::path::Path;
     use std::sync::Arc;
     use std::time::Duration;
-    use storage::{Disk, FaultyMemDisk, Log, LogConfig, LogOptions, OffsetCheckpoint, checkpoint_name};
+    use types::{LeaderEpoch, Offset, Timestamp, TopicPartition};
 
     const DIR: &str = "/d/__cluster_metadata-0";
 

@@ -1,10 +1,10 @@
 //! Where the nodes of the quorum are, and how they name the cluster and themselves to each other.
 
-use base::{NodeId, Uuid};
-use net::Address;
+use network::Address;
 use raft::VoterSet;
 use std::collections::BTreeMap;
 use std::time::Duration;
+use types::{NodeId, Uuid};
 
 /// The most leaders whose addresses are kept.
 const MET_MAX: usize = 64;
@@ -80,11 +80,11 @@ impl Nodes {
 #[cfg(test)]
 mod tests {
     use super::Nodes;
-    use base::{NodeId, Uuid};
-    use net::Address;
+    use network::Address;
     use raft::VoterSet;
     use record::control::{Voter, VoterEndpoint, Voters};
     use std::time::Duration;
+    use types::{NodeId, Uuid};
 
     #[test]
     fn a_leader_that_has_moved_is_reached_where_it_says() {

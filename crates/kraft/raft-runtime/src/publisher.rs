@@ -7,13 +7,13 @@
 //! lead.
 
 use arc_swap::ArcSwap;
-use base::{Awaited, ErrorCode, LeaderEpoch, Offset, Refusal};
 use metadata::{Changes, MetadataImage, Provenance};
 use parking_lot::{Condvar, Mutex, MutexGuard};
 use protocol::metadata_record::MetadataRecord;
 use std::ops::Deref;
 use std::sync::Arc;
 use tokio::sync::watch;
+use types::{Awaited, ErrorCode, LeaderEpoch, Offset, Refusal};
 
 /// Is told of every committed change, before replies that depend on it are released.
 pub type Subscriber = Box<dyn Fn(&MetadataImage, &Changes) + Send + Sync>;
@@ -227,7 +227,7 @@ impl Publisher {
 #[cfg(test)]
 mod tests {
     use super::Released;
-    use base::{Awaited, ErrorCode, LeaderEpoch, Offset};
+    use types::{Awaited, ErrorCode, LeaderEpoch, Offset};
 
     fn awaited(end: i64, epoch: i32) -> Awaited {
         Awaited { end: Offset(end), epoch: LeaderEpoch(epoch) }

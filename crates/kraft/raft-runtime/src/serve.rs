@@ -3,8 +3,8 @@
 use crate::turns::Event;
 use crate::wire::host_and_port;
 use crate::{METADATA_TOPIC, MetadataQuorum};
-use base::{ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
-use net::Address;
+use network::Address;
+use partition_log::OpenMode;
 use protocol::messages::begin_quorum_epoch_request::BeginQuorumEpochRequest;
 use protocol::messages::begin_quorum_epoch_response::{self as begun, BeginQuorumEpochResponse};
 use protocol::messages::end_quorum_epoch_request::EndQuorumEpochRequest;
@@ -19,8 +19,8 @@ use protocol::wire::Records;
 use raft::{EpochEnd, Request, Response, SnapshotId};
 use std::borrow::Cow;
 use std::pin::Pin;
-use storage::OpenMode;
 use tokio::sync::oneshot;
+use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 
 /// An answer that comes when the quorum has had its turn.
 pub type Later<T> = Pin<Box<dyn Future<Output = T> + Send>>;

@@ -4,11 +4,11 @@
 //! disk delays the controller, or this node becomes the active controller only later.
 
 use crate::MetadataQuorum;
-use base::{BrokerEpoch, Monotonic, NodeId, Refusal};
 use controller::Controller;
 use parking_lot::Mutex;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use std::collections::BTreeMap;
+use types::{BrokerEpoch, Monotonic, NodeId, Refusal};
 
 /// The events that the controller has not seen yet: at most one of each kind per registered broker.
 #[derive(Default)]

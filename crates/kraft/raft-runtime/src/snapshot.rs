@@ -2,12 +2,12 @@
 //! (KIP-630).
 
 use super::{Inner, MetadataQuorum};
-use base::{Offset, Timestamp};
 use config::NodeConfig;
 use metadata::{MetadataImage, Provenance};
+use partition_log::{Disk, DiskError, LogError};
 use raft::{SnapshotId, SnapshotReader, SnapshotWriter};
 use std::path::Path;
-use storage::{Disk, DiskError, LogError};
+use types::{Offset, Timestamp};
 
 /// When snapshots are made, and for how long they and the log are kept.
 #[derive(Clone, Copy, Debug)]
@@ -157,11 +157,11 @@ impl MetadataQuorum {
 #[cfg(test)]
 mod tests {
     use super::snapshot_of;
-    use base::{LeaderEpoch, Offset, Timestamp};
     use metadata::{Changes, MetadataImage, Provenance};
     use protocol::messages::begin_transaction_record::BeginTransactionRecord;
     use protocol::messages::end_transaction_record::EndTransactionRecord;
     use protocol::metadata_record::MetadataRecord;
+    use types::{LeaderEpoch, Offset, Timestamp};
 
     #[test]
     fn no_snapshot_cuts_a_metadata_transaction_in_two() {

@@ -1,10 +1,10 @@
 //! The state of the quorum, read without its lock.
 
 use crate::nodes::Nodes;
-use base::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
-use net::Address;
+use network::Address;
 use raft::{Quorum, ReplicaState};
 use std::collections::BTreeMap;
+use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// The state of the quorum, as DescribeQuorum tells it.
 #[derive(Clone, Debug)]

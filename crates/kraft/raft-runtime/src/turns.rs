@@ -6,15 +6,15 @@
 use super::{Entry, Inner, MetadataQuorum};
 use crate::publisher::Committed;
 use crate::wire;
-use base::{Awaited, LeaderEpoch, Monotonic, NodeId, Offset};
 use metadata::{Changes, MetadataImage, Provenance};
-use net::{Address, PeerError};
+use network::{Address, PeerError};
 use parking_lot::{Condvar, Mutex};
+use partition_log::{DiskError, LogError};
 use protocol::metadata_record::MetadataRecord;
 use raft::{Input, Output, QuorumStateVersion, Request, RequestId, Response, SnapshotId, SnapshotReader, VoterSet};
 use record::Batches;
 use std::collections::VecDeque;
-use storage::{DiskError, LogError};
+use types::{Awaited, LeaderEpoch, Monotonic, NodeId, Offset};
 
 /// Events that wait for their turn. Others are asked again by those who sent them.
 const WAITING_MAX: usize = 10_000;
@@ -258,7 +258,7 @@ impl MetadataQuorum {
         inner.unsnapshotted_bytes += bytes.len() as u64;
         inner.unsynced = true;
         inner.log.append_as_follower(now, bytes).map_err(|error| match error {
-            storage::AppendError::Offline(error) => error,
+            partition_log::AppendError::Offline(error) => error,
             other => panic!("{}: a batch of the quorum was refused: {other}", self.dir.display()),
         })?;
         if !inner.quorum.is_leader() {
@@ -272,7 +272,7 @@ impl MetadataQuorum {
     fn read(&self, inner: &mut Inner, from: Offset) -> Result<Vec<u8>, DiskError> {
         let end = inner.quorum.log_end().min(inner.log.log_end());
         let slice = inner.log.read(from, end, FETCH_BYTES_MAX, true).map_err(|error| match error {
-            storage::ReadError::Disk(error) => error,
+            partition_log::ReadError::Disk(error) => error,
             other => self.unreadable(other),
         })?;
         let mut bytes = inner.log.read_slice(&slice)?;
@@ -288,7 +288,7 @@ impl MetadataQuorum {
         };
         let (outbound, kind) = wire::outbound(&inner.nodes, to, &request);
         let (me, asked) = (self.me.clone(), address.clone());
-        let answered = move |outcome: Result<net::ResponseBody, PeerError>| {
+        let answered = move |outcome: Result<network::ResponseBody, PeerError>| {
             let Some(me) = me.upgrade() else { return };
             match outcome.as_ref().map(|body| kind.refusal(body)) {
                 Ok(None) => me.unanswered.answered(to),
@@ -318,7 +318,7 @@ impl MetadataQuorum {
         let Some(address) = inner.nodes.address(from) else { return self.inbox.put(none()) };
         let outbound = wire::snapshot_part(&inner.nodes, inner.quorum.epoch(), snapshot, inner.loading.len());
         let me = self.me.clone();
-        let answered = move |outcome: Result<net::ResponseBody, PeerError>| {
+        let answered = move |outcome: Result<network::ResponseBody, PeerError>| {
             let Some(me) = me.upgrade() else { return };
             let part = outcome.ok().and_then(|body| wire::Part::read(&body));
             me.inbox.put(Event::Part { from, snapshot, part });

@@ -1,9 +1,9 @@
 //! Keeps why each controller has given no usable answer, so that a node without a leader can say what to mend.
 
-use base::{ErrorCode, NodeId, Refusal};
-use net::{Address, PeerError};
+use network::{Address, PeerError};
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet};
+use types::{ErrorCode, NodeId, Refusal};
 
 /// The most controllers and bootstrap servers that are kept.
 const KEPT_MAX: usize = 32;

@@ -4,9 +4,8 @@
 //! the log that the others cannot reach; and what may change soon is asked again.
 
 use crate::MetadataQuorum;
-use base::{ErrorCode, NodeId, Refusal, Uuid};
 use metadata::KRAFT_VERSION;
-use net::Address;
+use network::Address;
 use protocol::ApiKey;
 use protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -17,6 +16,7 @@ use record::control::{Voter, VoterEndpoint};
 use std::borrow::Cow;
 use std::time::Duration;
 use tokio::time::Instant;
+use types::{ErrorCode, NodeId, Refusal, Uuid};
 
 /// The first version of ApiVersions that tells of features whose lowest level is 0.
 const API_VERSIONS: i16 = 4;
@@ -87,7 +87,7 @@ impl MetadataQuorum {
             kraft_version_min: request.k_raft_version_feature.min_supported_version,
             kraft_version_max: request.k_raft_version_feature.max_supported_version,
         };
-        let epoch = base::LeaderEpoch(request.current_leader_epoch);
+        let epoch = types::LeaderEpoch(request.current_leader_epoch);
         self.change_voters(&VoterChange::Update { epoch, voter }, CHANGE_MAX).await
     }
 

@@ -4,8 +4,7 @@
 //! the epoch and the leader. The error codes are for people and other programs.
 
 use crate::nodes::Nodes;
-use base::{ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
-use net::{Address, Outbound};
+use network::{Address, Outbound};
 use protocol::messages::add_raft_voter_request::{self as add, AddRaftVoterRequest};
 use protocol::messages::add_raft_voter_response::AddRaftVoterResponse;
 use protocol::messages::begin_quorum_epoch_request::{self as begin, BeginQuorumEpochRequest};
@@ -27,6 +26,7 @@ use raft::{EpochEnd, EpochResponse, Request, Response, SnapshotId, VoterChange, 
 use record::control::{Voter, VoterEndpoint};
 use std::borrow::Cow;
 use std::time::Duration;
+use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Uuid};
 
 /// The versions that nodes of this release speak to each other.
 const VOTE_VERSION: i16 = 2;

@@ -1,8 +1,8 @@
 //! The file `quorum-state`: the newest epoch that a node has seen, its leader, and the node's vote. One line of JSON,
 //! as Kafka writes it.
 
-use base::{LeaderEpoch, NodeId, Uuid};
 use serde_json::{Map, Value, json};
+use types::{LeaderEpoch, NodeId, Uuid};
 
 /// The layout of the file: 0 for a static quorum, 1 for a dynamic one.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -100,7 +100,7 @@ impl ElectionState {
 #[cfg(test)]
 mod tests {
     use super::{ElectionState, QuorumStateVersion};
-    use base::{LeaderEpoch, NodeId, Uuid};
+    use types::{LeaderEpoch, NodeId, Uuid};
 
     #[test]
     fn both_layouts_round_trip() {

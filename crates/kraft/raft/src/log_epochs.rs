@@ -4,7 +4,7 @@
 //! Invariants: both the epochs and their first offsets ascend; after a truncation every first offset is below the log
 //! end.
 
-use base::{LeaderEpoch, Offset};
+use types::{LeaderEpoch, Offset};
 
 /// A leader epoch and the offset at which it ends.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -120,7 +120,7 @@ impl LogEpochs {
 #[cfg(test)]
 mod tests {
     use super::{EpochEnd, LogEpochs};
-    use base::{LeaderEpoch, Offset};
+    use types::{LeaderEpoch, Offset};
 
     fn end(epoch: i32, end: i64) -> EpochEnd {
         EpochEnd { epoch: LeaderEpoch(epoch), end: Offset(end) }

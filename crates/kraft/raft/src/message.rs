@@ -6,8 +6,8 @@
 
 use crate::log_epochs::EpochEnd;
 use crate::snapshot::SnapshotId;
-use base::{LeaderEpoch, NodeId, Offset, Uuid};
 use record::control::Voter;
+use types::{LeaderEpoch, NodeId, Offset, Uuid};
 
 /// A request from one node of the quorum to another.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -18,12 +18,12 @@ use crate::log_epochs::LogEpochs;
 use crate::message::{EpochResponse, FetchResponse, Request, Response, VoteResponse};
 use crate::snapshot::SnapshotId;
 use crate::voters::{VoterHistory, VoterSet};
-use base::{LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 use election::Role;
 use record::control::{ControlType, LeaderChange, LeaderVoter, Voter};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
 use std::time::Duration;
+use types::{LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
 /// The highest epoch that a peer's request can move this node to in one step. The epoch is stored on disk and never
 /// decreases, so a value near `i32::MAX` would leave none for later elections.

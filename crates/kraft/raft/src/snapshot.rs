@@ -2,9 +2,9 @@
 //! writes the files.
 
 use crate::log_epochs::EpochEnd;
-use base::{LeaderEpoch, Offset, Timestamp};
 use record::control::{ControlType, KRaftVersion, MalformedControl, SnapshotFooter, SnapshotHeader, Voters};
 use record::{BatchBuilder, BatchError, BatchOptions, Batches, NewRecord};
+use types::{LeaderEpoch, Offset, Timestamp};
 
 /// A batch is closed when its records have this many bytes.
 const BATCH_BYTES: usize = 1 << 20;
@@ -185,8 +185,8 @@ impl SnapshotReader {
 #[cfg(test)]
 mod tests {
     use super::{SnapshotError, SnapshotId, SnapshotReader, SnapshotWriter};
-    use base::{LeaderEpoch, Offset, Timestamp};
     use record::control::Voters;
+    use types::{LeaderEpoch, Offset, Timestamp};
 
     #[test]
     fn snapshots_round_trip_and_cut_ones_are_unfinished() {

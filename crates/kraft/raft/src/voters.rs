@@ -2,9 +2,9 @@
 //!
 //! Invariant: the voters in force are those of the newest record in the log, committed or not.
 
-use base::{NodeId, Offset, Uuid};
 use record::control::{ControlType, KRaftVersion, MalformedControl, Voter, Voters};
 use std::collections::BTreeMap;
+use types::{NodeId, Offset, Uuid};
 
 /// The voters, and the level of kraft.version.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -122,8 +122,8 @@ impl VoterHistory {
 #[cfg(test)]
 mod tests {
     use super::{VoterHistory, VoterSet};
-    use base::{NodeId, Offset, Uuid};
     use record::control::{ControlType, KRaftVersion, Voter, Voters};
+    use types::{NodeId, Offset, Uuid};
 
     fn voters(ids: &[i32]) -> Voters {
         let voter = |id: &i32| Voter {

@@ -1,8 +1,8 @@
 //! An ACL and its parts, with their codes in Kafka's protocol.
 
 use crate::host::Host;
-use base::{ErrorCode, Refusal};
 use std::fmt;
+use types::{ErrorCode, Refusal};
 
 /// The one name of the cluster as a resource.
 const CLUSTER_NAME: &str = "kafka-cluster";

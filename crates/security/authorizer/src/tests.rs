@@ -4,9 +4,9 @@ use crate::{
     Acl, Action, Authorizer, Because, Filter, Operation, Pattern, PatternFilter, Permission, Principal, Resource,
     ResourceType, SuperUsers,
 };
-use base::SeededRng;
 use std::net::IpAddr;
 use std::sync::Arc;
+use types::SeededRng;
 
 const ALICE: &str = "User:alice";
 const HOST: IpAddr = IpAddr::V4(std::net::Ipv4Addr::LOCALHOST);

@@ -2,8 +2,8 @@
 //! may do a thing of any size, and pays for it later.
 
 use crate::budget::seconds;
-use base::Monotonic;
 use std::time::Duration;
+use types::Monotonic;
 
 /// A client's tokens.
 #[derive(Clone, Copy, Debug)]
@@ -46,8 +46,8 @@ impl Bucket {
 #[cfg(test)]
 mod tests {
     use super::Bucket;
-    use base::Monotonic;
     use std::time::Duration;
+    use types::Monotonic;
 
     const SPAN: Duration = Duration::from_secs(11);
 

@@ -5,8 +5,8 @@
 //! has its part. Only a request that is larger than a second's worth may have ten at once, as in Kafka, when the client
 //! has rested before. That is a loan: a sixth of what the client earns goes back until it is paid.
 
-use base::Monotonic;
 use std::time::Duration;
+use types::Monotonic;
 
 /// The most that a client saves up while it is at work: a second's worth.
 const AT_HAND: Duration = Duration::from_secs(1);
@@ -84,8 +84,8 @@ pub(crate) fn seconds(seconds: f64) -> Duration {
 #[cfg(test)]
 mod tests {
     use super::Budget;
-    use base::Monotonic;
     use std::time::Duration;
+    use types::Monotonic;
 
     const SPAN: Duration = Duration::from_secs(10);
     const QUOTA: f64 = 1_000.0;

@@ -4,9 +4,9 @@ use crate::bucket::Bucket;
 use crate::budget::Budget;
 use crate::rate::Window;
 use crate::table::{Limit, Quota, Sharing, Table};
-use base::Monotonic;
 use std::collections::HashMap;
 use std::time::Duration;
+use types::Monotonic;
 
 /// So many counts there are at most. Further clients share one: many client ids bring nobody more (S47).
 const METERS_MAX: usize = 50_000;
@@ -96,7 +96,7 @@ impl Meters {
 mod tests {
     use super::{METERS_MAX, Meters};
     use crate::{Entity, EntityKind, Quota, Table, Window};
-    use base::Monotonic;
+    use types::Monotonic;
 
     const WINDOW: Window = Window { samples: 11, sample_ms: 1_000 };
 

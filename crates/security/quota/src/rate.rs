@@ -1,8 +1,8 @@
 //! A rate over the last seconds, in samples, as Kafka's `Rate` counts it.
 
-use base::Monotonic;
 use std::collections::VecDeque;
 use std::time::Duration;
+use types::Monotonic;
 
 /// The time that a rate looks at: so many samples of so many milliseconds, of which the last is being filled.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -86,8 +86,8 @@ fn measured_ms(elapsed_ms: i64, window: Window) -> i64 {
 #[cfg(test)]
 mod tests {
     use super::{Rate, Window};
-    use base::Monotonic;
     use std::time::Duration;
+    use types::Monotonic;
 
     const WINDOW: Window = Window { samples: 11, sample_ms: 1_000 };
 

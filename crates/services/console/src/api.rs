@@ -8,9 +8,9 @@ use crate::reply::{Failure, JSON, LINES, Replied, ok};
 use crate::session::{COOKIE, cookie};
 use crate::{Desk, Service};
 use crate::{access, audit, cluster, configs, groups, login, moves, overview, produce, records, search, sql, topics};
+use auth::{Credentials, Secret};
 use http_server::{Answer, Request};
-use schemas::openapi::{Call, Served, document as describe, served};
-use security::{Credentials, Secret};
+use schema_formats::openapi::{Call, Served, document as describe, served};
 use serde_json::{Value, json};
 use std::rc::Rc;
 use tokio::time::Instant;
@@ -237,7 +237,7 @@ mod tests {
     #[test]
     fn every_call_is_described() {
         let document = document();
-        for (method, path) in CALLS.iter().map(schemas::openapi::Call::place) {
+        for (method, path) in CALLS.iter().map(schema_formats::openapi::Call::place) {
             let call = &document["paths"][path][method.to_ascii_lowercase()];
             assert!(call["summary"].is_string(), "{method} {path}");
         }
@@ -246,7 +246,7 @@ mod tests {
     #[test]
     fn the_guide_lists_every_call() {
         let guide = include_str!("../../../../docs/book/console.md");
-        for (method, path) in CALLS.iter().map(schemas::openapi::Call::place) {
+        for (method, path) in CALLS.iter().map(schema_formats::openapi::Call::place) {
             assert!(guide.contains(&format!("| `{method} {path}` |")), "{method} {path}");
         }
     }

@@ -54,7 +54,7 @@ mod tests {
 
     #[test]
     fn the_newest_lines_come_first_and_all_of_them_are_whole() {
-        let folder = testing::Scratch::new("audit-log");
+        let folder = test_util::Scratch::new("audit-log");
         let path = folder.join("audit.log");
         std::fs::write(&path, "{\"n\":1}\n{\"n\":2}\n{\"n\":3}\n{\"n\"").expect("a file");
         let read = |bytes_max| newest(&read_end(&path, bytes_max).expect("it is there"), "", 10);

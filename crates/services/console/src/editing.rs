@@ -1,8 +1,8 @@
 //! Keys and values that name a schema, as JSON that people edit and that becomes such bytes again.
 
-use schemas::avro::Form;
-use schemas::data::Reader;
-use schemas::{Invalid, Schema, wire};
+use schema_formats::avro::Form;
+use schema_formats::data::Reader;
+use schema_formats::{Invalid, Schema, wire};
 use serde_json::Value;
 
 /// JSON for an editor.
@@ -75,10 +75,10 @@ fn is_same(schema: &Schema, one: &[u8], other: &[u8]) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{editable, encode, is_same, rewrite};
-    use schemas::avro::Form;
-    use schemas::data::Reader;
-    use schemas::registry::State;
-    use schemas::{Schema, SchemaType, wire};
+    use schema_formats::avro::Form;
+    use schema_formats::data::Reader;
+    use schema_formats::registry::State;
+    use schema_formats::{Schema, SchemaType, wire};
     use serde_json::json;
 
     const AVRO: &str = r#"{"type":"record","name":"R","fields":[{"name":"id","type":"long"},
@@ -90,7 +90,7 @@ mod tests {
         let key = json!({"keytype": "SCHEMA", "subject": "s", "version": 1, "magic": 1});
         let value =
             json!({"subject": "s", "version": 1, "id": 7, "schemaType": kind.name(), "schema": text, "deleted": false});
-        state.apply(key.to_string().as_bytes(), Some(value.to_string().as_bytes()), base::Timestamp(0));
+        state.apply(key.to_string().as_bytes(), Some(value.to_string().as_bytes()), types::Timestamp(0));
         Reader::new(state)
     }
 

@@ -37,9 +37,9 @@ use client::{Admin, Client, ClientOptions, Producer};
 use http_server::{Answer, Listener, Request, Response};
 pub use mask::Masks;
 pub use oidc::Oidc;
-use registry::{Cluster, Entrance, Logins, User, Users};
 use reply::Failure;
-use schemas::data::Reader;
+use schema_formats::data::Reader;
+use schema_registry::{Cluster, Entrance, Logins, User, Users};
 use session::Sessions;
 pub use sql::{Answering, Asked, Sql};
 use std::cell::{Cell, RefCell};
@@ -147,8 +147,11 @@ impl Service {
     async fn own(&self) -> Result<&Client, Failure> {
         let connect = async || {
             let security = self.cluster.security.clone();
-            let channel =
-                net::ChannelOptions { client_id: SERVICE.to_owned(), security, ..net::ChannelOptions::default() };
+            let channel = network::ChannelOptions {
+                client_id: SERVICE.to_owned(),
+                security,
+                ..network::ChannelOptions::default()
+            };
             Client::connect(&self.cluster.bootstrap, ClientOptions { channel, api_timeout: PATIENCE }).await
         };
         self.own.get_or_try_init(connect).await.map_err(Failure::from)
@@ -180,7 +183,7 @@ impl Service {
             return;
         }
         let read = match self.own().await {
-            Ok(client) => registry::load(client).await.map_err(Failure::from),
+            Ok(client) => schema_registry::load(client).await.map_err(Failure::from),
             Err(failure) => Err(failure),
         };
         self.schemas_read.set(Some(Instant::now()));
@@ -207,7 +210,7 @@ impl Desk {
 }
 
 async fn answer(service: Rc<Service>, request: Request) -> Answer {
-    let path = schemas::rest::segments(&request.path);
+    let path = schema_formats::rest::segments(&request.path);
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     let mut answer = match path.split_first() {
         Some((&"api", rest)) => api::answer(&service, rest, request).await,

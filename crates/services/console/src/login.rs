@@ -5,8 +5,8 @@ use crate::oidc::{COOKIE, Oidc, RETURN};
 use crate::query::Query;
 use crate::reply::Failure;
 use crate::session::cookie;
+use auth::Credentials;
 use http_server::{Answer, Body, Request, Response};
-use security::Credentials;
 use tokio::time::Instant;
 
 /// Answers with the next page; a failure is a sentence, since a person reads it.

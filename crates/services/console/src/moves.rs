@@ -4,10 +4,10 @@
 
 use crate::reply::{self, Failure, Replied, ok};
 use crate::{Desk, EARLIEST, LATEST};
-use base::ErrorCode;
 use client::{CommittedOffset, Isolation, Place};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
+use types::ErrorCode;
 
 /// Where offsets are to go.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -11,11 +11,11 @@
 //! The console judges no token: whether it is good, and for whom, is up to the brokers, as with any client's.
 
 use crate::reply::Failure;
+use auth::{Secret, claimed_user};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
-use net::{Form, TlsClient, ask_over_https, random_text};
+use network::{Form, TlsClient, ask_over_https, random_text};
 use ring::digest::{SHA256, digest};
-use security::{Secret, claimed_user};
 use serde_json::Value;
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;

@@ -12,7 +12,7 @@ use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::ToSend;
 use record::Header;
-use schemas::wire;
+use schema_formats::wire;
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -2,7 +2,7 @@
 
 use crate::reply::Failure;
 use http_server::Request;
-use schemas::rest::decoded;
+use schema_formats::rest::decoded;
 use serde_json::Value;
 use std::str::FromStr;
 

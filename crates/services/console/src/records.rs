@@ -7,7 +7,7 @@ use crate::{Desk, PATIENCE, Service};
 use crate::{editing, letters};
 use client::{Consumer, ConsumerOptions, Start};
 use record::RecordView;
-use schemas::wire;
+use schema_formats::wire;
 use serde_json::{Value, json};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};

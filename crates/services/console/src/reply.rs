@@ -1,10 +1,10 @@
 //! Answers of the API, and why there is none.
 
-use base::ErrorCode;
 use client::Error;
 use http_server::{Answer, Body, Response};
-use schemas::registry::Refusal;
+use schema_formats::registry::Refusal;
 use serde_json::{Value, json};
+use types::ErrorCode;
 
 pub(crate) const JSON: &str = "application/json";
 /// A JSON object in each line, as it comes.

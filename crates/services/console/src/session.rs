@@ -1,11 +1,11 @@
 //! Logins of browsers.
 //!
 //! A session holds what its user has shown to be let in, and no right: that is shown to the cluster again each minute
-//! (`registry::Users`), so a password that is changed ends the session. Pure but for the names, which come from the
-//! system's randomness.
+//! (`schema_registry::Users`), so a password that is changed ends the session. Pure but for the names, which come from
+//! the system's randomness.
 
 use crate::oidc::{Renewal, Token};
-use security::Credentials;
+use auth::Credentials;
 use std::collections::HashMap;
 use std::time::Duration;
 use tokio::time::Instant;
@@ -35,7 +35,7 @@ impl Sessions {
             let oldest = self.0.iter().min_by_key(|(_, session)| session.used).map(|(name, _)| name.clone());
             oldest.and_then(|name| self.0.remove(&name));
         }
-        let name = net::random_text();
+        let name = network::random_text();
         self.0.insert(name.clone(), Session { credentials, used: now, renewal });
         name
     }
@@ -78,7 +78,7 @@ pub(crate) fn cookie(name: Option<&str>, is_secure: bool) -> (&'static str, Stri
 #[cfg(test)]
 mod tests {
     use super::{IDLE_MAX, Sessions, cookie};
-    use security::{Credentials, Secret};
+    use auth::{Credentials, Secret};
     use std::time::Duration;
     use tokio::time::Instant;
 

@@ -1,6 +1,6 @@
 //! The calls of the proxy, for its OpenAPI document; what does not stand here is not served.
 
-use schemas::openapi::{Call, document as describe};
+use schema_formats::openapi::{Call, document as describe};
 use serde_json::{Value, json};
 
 pub(crate) const V2: &str = "application/vnd.kafka.v2+json";

@@ -10,7 +10,7 @@ use client::{
     CommittedOffset, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, Isolation, OutOfRange, PartitionRecords,
     Place, Polled, Start,
 };
-use schemas::wire;
+use schema_formats::wire;
 use serde_json::{Value, json};
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, VecDeque};

@@ -5,11 +5,11 @@ use crate::reply::Failure;
 use authorizer::Operation;
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
-use schemas::avro::Form;
-use schemas::data::Reader;
-use schemas::registry::{Change, NewSchema, State, WhichVersion};
-use schemas::rest::Needed;
-use schemas::{Schema, SchemaType, wire};
+use schema_formats::avro::Form;
+use schema_formats::data::Reader;
+use schema_formats::registry::{Change, NewSchema, State, WhichVersion};
+use schema_formats::rest::Needed;
+use schema_formats::{Schema, SchemaType, wire};
 use serde_json::{Value, json};
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -131,7 +131,7 @@ impl Proxy {
             // Most of the time it is there already, and nothing has to be written.
             if state.look_up(&subject, &schema, false, false).is_err() {
                 let change = Change::Register { subject: subject.clone(), schema: schema.clone(), normalize: false };
-                let refused = |why: schemas::registry::Refusal| {
+                let refused = |why: schema_formats::registry::Refusal| {
                     Failure::new(
                         42207,
                         format!("Error serializing message. Error when registering schema. {}", why.message),

@@ -8,7 +8,7 @@ use crate::reply::{Failure, Reply, number};
 use client::{Consumer, ConsumerOptions, Isolation, OutOfRange, PartitionRecords, Start};
 use http_server::{Body, EVENTS, Request, Response, Sender};
 use record::RecordView;
-use schemas::wire;
+use schema_formats::wire;
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -16,10 +16,10 @@ mod v3;
 use client::{Admin, BrokerNode, Client, Producer, ProducerOptions};
 use consumers::Consumers;
 use http_server::{Listener, Request, Response};
-use registry::{Cluster, Entrance, Schemas, User, Users};
 use reply::{Failure, Reply};
-use schemas::data::Reader;
-use schemas::openapi::{Served, served};
+use schema_formats::data::Reader;
+use schema_formats::openapi::{Served, served};
+use schema_registry::{Cluster, Entrance, Schemas, User, Users};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -31,7 +31,7 @@ pub async fn serve(listener: Listener, cluster: Cluster, entrance: Entrance) -> 
     const SERVICE: &str = "thalweg-rest-proxy";
     let address = listener.address().to_string();
     let users = Users::new(SERVICE, "RestProxy", entrance, &listener);
-    let client = registry::connect(cluster, SERVICE).await;
+    let client = schema_registry::connect(cluster, SERVICE).await;
     let known = Rc::new(Known { client, schemas: OnceCell::new(), reader: Mutex::default(), address });
     let service = Rc::new(Service { users, known, proxies: RefCell::default() });
     http_server::serve(listener, move |request| answer(Rc::clone(&service), request)).await
@@ -116,7 +116,7 @@ impl Proxy {
 
 /// A request runs to its end, also when its client has gone away: see [`consumers`].
 async fn answer(service: Rc<Service>, request: Request) -> Response {
-    let user = match registry::user_of(&service.users, &request).await {
+    let user = match schema_registry::user_of(&service.users, &request).await {
         Ok(user) => user,
         Err(response) => return response,
     };
@@ -125,7 +125,7 @@ async fn answer(service: Rc<Service>, request: Request) -> Response {
 }
 
 async fn route(proxy: Rc<Proxy>, mut request: Request) -> Response {
-    let path: Vec<String> = schemas::rest::segments(&request.path);
+    let path: Vec<String> = schema_formats::rest::segments(&request.path);
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     let refused = |failure: Failure| {
         let reply = Reply::from(failure);

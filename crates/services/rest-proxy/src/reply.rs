@@ -1,10 +1,10 @@
 //! Answers, and the codes of errors.
 
-use base::ErrorCode;
 use client::Error;
 use http_server::{Body, Response};
-use schemas::registry::Refusal;
+use schema_formats::registry::Refusal;
 use serde_json::{Value, json};
+use types::ErrorCode;
 
 pub(crate) const JSON: &str = "application/json";
 

@@ -7,7 +7,7 @@ use crate::entity::{Format, Known, Wanted};
 use crate::reply::{Failure, JSON, Reply, only};
 use client::{Delivery, Isolation, PartitionMetadata, ToSend, TopicMetadata};
 use http_server::Request;
-use schemas::SchemaType;
+use schema_formats::SchemaType;
 use serde_json::{Map, Value, json};
 use std::net::IpAddr;
 

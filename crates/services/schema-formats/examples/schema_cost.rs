@@ -1,16 +1,16 @@
 //! Measures what schemas cost a node and a registry:
-//! `time cargo run --release --example schema_cost -p schemas -- check 100000000`.
+//! `time cargo run --release --example schema_cost -p thalweg-schema-formats -- check 100000000`.
 //!
 //! `check` looks at the schema ids of so many records of 100 bytes, as a broker does for a topic with
 //! `confluent.value.schema.validation`; `check-lz4` and `check-zstd` do so in compressed batches. `load` takes so many
 //! schemas in, as from `_schemas`; `look-up` answers so many requests for a schema by its id, of 10,000.
 
-use base::Timestamp;
 use record::{BatchBuilder, BatchOptions, BatchView, Codec, Compression, NewRecord, Scratch};
-use schemas::registry::{Change, NewSchema, State};
-use schemas::rest::{Outcome, Request, respond};
-use schemas::{judge, wire};
 use std::ops::ControlFlow;
+use thalweg_schema_formats::registry::{Change, NewSchema, State};
+use thalweg_schema_formats::rest::{Outcome, Request, respond};
+use thalweg_schema_formats::{judge, wire};
+use types::Timestamp;
 
 /// Records of a batch.
 const BATCH: usize = 1_000;

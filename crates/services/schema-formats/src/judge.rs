@@ -62,9 +62,9 @@ mod tests {
     use super::judge;
     use crate::registry::{Change, NewSchema, State};
     use crate::wire;
-    use base::Timestamp;
     use record::{BatchBuilder, BatchOptions, BatchView, Header, NewRecord, Scratch};
     use std::ops::ControlFlow;
+    use types::Timestamp;
 
     fn registered() -> State {
         let mut state = State::default();

@@ -4,8 +4,8 @@
 use crate::topic::Topic;
 use crate::writer::PATIENCE;
 use crate::{Cluster, connect};
-use schemas::registry::{Refusal, State};
-use schemas::{Judge, judge};
+use schema_formats::registry::{Refusal, State};
+use schema_formats::{Judge, judge};
 use std::rc::Rc;
 use std::sync::{Arc, Mutex, OnceLock, PoisonError};
 use tokio::sync::{mpsc, oneshot};

@@ -14,9 +14,9 @@ use answers::Answers;
 use client::{Client, ClientOptions};
 pub use follower::Follower;
 use http_server::{Listener, Request, Response};
-use net::ClientSecurity;
-use schemas::registry::{Change, Refusal, State};
-use schemas::rest::{self, Needed, Outcome};
+use network::ClientSecurity;
+use schema_formats::registry::{Change, Refusal, State};
+use schema_formats::rest::{self, Needed, Outcome};
 use serde_json::Value as Json;
 use std::net::IpAddr;
 use std::rc::Rc;
@@ -91,14 +91,17 @@ pub async fn serve(listener: Listener, cluster: Cluster, entrance: Entrance) -> 
 
 /// Connects to a cluster, which may come up later.
 pub async fn connect(cluster: Cluster, client_id: &str) -> Client {
-    connect_with(cluster, net::ChannelOptions { client_id: client_id.to_owned(), ..net::ChannelOptions::default() })
-        .await
+    connect_with(
+        cluster,
+        network::ChannelOptions { client_id: client_id.to_owned(), ..network::ChannelOptions::default() },
+    )
+    .await
 }
 
 /// The same, over connections that behave as `channel` says; their protection is the cluster's.
-pub async fn connect_with(cluster: Cluster, channel: net::ChannelOptions) -> Client {
+pub async fn connect_with(cluster: Cluster, channel: network::ChannelOptions) -> Client {
     let Cluster { bootstrap, security } = cluster;
-    let channel = net::ChannelOptions { security, ..channel };
+    let channel = network::ChannelOptions { security, ..channel };
     let options = ClientOptions { channel, api_timeout: writer::PATIENCE };
     let client_id = options.channel.client_id.clone();
     let mut is_told = false;

@@ -2,15 +2,15 @@
 
 use crate::answers::Answers;
 use crate::writer::{self, Ask, PATIENCE};
-use base::Timestamp;
 use client::{Client, Error, Fold, PartitionRecords, StateTopic, read_state};
-use schemas::registry::{Change, Refusal, State};
+use schema_formats::registry::{Change, Refusal, State};
 use serde_json::Value as Json;
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use tokio::sync::{mpsc, oneshot, watch};
+use types::Timestamp;
 
 /// Confluent's name for it, so that either registry goes on where the other one ended.
 pub(crate) const TOPIC: &str = "_schemas";

@@ -2,13 +2,13 @@
 //! cluster, and his rights there are his rights here: the cluster is asked, so that nothing has to be set twice.
 
 use crate::Cluster;
+use auth::{Credentials, claimed_user};
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, ClientOptions, Rights};
 use http_server::{Listener, Protection, Request};
-use net::{Channel, ChannelError, ChannelOptions, ClientSecurity, OnBehalfOf, TlsServer, UserLogin};
-use schemas::registry::Refusal;
-use schemas::rest::{Needed, Of};
-use security::{Credentials, claimed_user};
+use network::{Channel, ChannelError, ChannelOptions, ClientSecurity, OnBehalfOf, TlsServer, UserLogin};
+use schema_formats::registry::Refusal;
+use schema_formats::rest::{Needed, Of};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::fmt;
@@ -365,7 +365,7 @@ impl User {
 pub async fn user_of(users: &Users, request: &Request) -> Result<Rc<User>, http_server::Response> {
     let found = users.find(request.credentials()?, request.from).await;
     found.map_err(|refusal| {
-        let refused = schemas::rest::Response::refusal("application/json", &refusal);
+        let refused = schema_formats::rest::Response::refusal("application/json", &refusal);
         let (status, content_type) = (refused.status, refused.content_type.map(str::to_owned));
         http_server::Response { status, content_type, body: http_server::Body::from(refused.body) }
     })

@@ -3,14 +3,14 @@
 //! again.
 
 use crate::topic::{TOPIC, Topic};
-use base::{SeededRng, Timestamp};
 use client::{Error, Producer, ProducerOptions, ToSend, Transactional};
-use schemas::registry::{Change, Record, Refusal, State};
+use schema_formats::registry::{Change, Record, Refusal, State};
 use serde_json::Value as Json;
 use std::rc::Rc;
 use std::time::Duration;
 use tokio::sync::{mpsc, oneshot};
 use tokio::time::Instant;
+use types::{SeededRng, Timestamp};
 
 /// A request is answered within this time, whatever the cluster does.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(20);

@@ -4,7 +4,7 @@
 
 use crate::messages::{Reader, Writer, take_message, write_error};
 use crate::{Broken, Connection, Key};
-use security::{Accounts, ScramHash, ServerLogin, Step};
+use auth::{Accounts, ScramHash, ServerLogin, Step};
 
 /// Codes that take the place of the protocol version in the first message.
 const SSL_REQUEST: i32 = 80_877_103;

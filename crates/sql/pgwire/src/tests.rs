@@ -1,6 +1,6 @@
 use crate::portals::with_parameters;
 use crate::{Catalog, Column, Connection, Datum, Demand, Handshake, Kind, Progress, Query};
-use security::{Accounts, BearerToken, ClientLogin, Credentials, Mechanism, ScramCredential, ScramHash, Secret};
+use auth::{Accounts, BearerToken, ClientLogin, Credentials, Mechanism, ScramCredential, ScramHash, Secret};
 use std::num::NonZeroU32;
 
 fn message(kind: u8, body: &[u8]) -> Vec<u8> {

@@ -1,11 +1,13 @@
-//! `time cargo run --release --example cost -p sql -- count 1000000`: what a query costs for each record.
+//! `time cargo run --release --example cost -p thalweg-sql-planner -- count 1000000`: what a query costs for each
+//! record.
 //!
-//! The records are those of the example `throughput` of `crates/clients/streams-dsl`, which does the same without SQL. The
-//! operation is `pass`, `filter`, `count` or `window` over values of 100 bytes, or `json` for a count of JSON objects.
+//! The records are those of the example `throughput` of `crates/clients/streams-dsl`, which does the same without SQL.
+//! The operation is `pass`, `filter`, `count` or `window` over values of 100 bytes, or `json` for a count of JSON
+//! objects.
 
-use base::{Offset, PartitionId, Timestamp};
-use sql::{Catalog, Headers, Outcome};
-use topology::{GlobalStores, Incoming, MemoryStore, StateStore, Task};
+use streams_dsl::{GlobalStores, Incoming, MemoryStore, StateStore, Task};
+use thalweg_sql_planner::{Catalog, Headers, Outcome};
+use types::{Offset, PartitionId, Timestamp};
 
 const KEYS: u64 = 100_000;
 

@@ -3,15 +3,17 @@
 //! Reads a case a line from its standard input, and writes a result a line. A case has statements in `sql` and records
 //! of topics in `in`. The result has the records of all topics that queries wrote, the sources, and the answers.
 
-use schemas::SchemaType;
+use schema_formats::SchemaType;
 use serde::{Deserialize, Serialize};
 use serde_json::value::RawValue;
-use sql::{Answer, Catalog, Inserted, Outcome, Persistent, Source, TestRegistry, Type, Windowing, WrittenSchema};
 use std::collections::{BTreeMap, HashMap};
 use std::io::{BufRead, Write};
 use std::ops::Range;
 use std::sync::Arc;
-use topology::{Headers, TestDriver, TestRecord};
+use streams_dsl::{Headers, TestDriver, TestRecord};
+use thalweg_sql_planner::{
+    Answer, Catalog, Inserted, Outcome, Persistent, Source, TestRegistry, Type, Windowing, WrittenSchema,
+};
 
 #[derive(Deserialize)]
 struct Case<'a> {
@@ -82,7 +84,7 @@ struct Result {
 struct Topics(HashMap<String, Vec<(usize, TestRecord)>>);
 
 /// A registry with the schemas that the case's topics have before its first statement.
-fn registry(case: &Case<'_>) -> std::result::Result<TestRegistry, schemas::Invalid> {
+fn registry(case: &Case<'_>) -> std::result::Result<TestRegistry, schema_formats::Invalid> {
     let (registry, statements) = (TestRegistry::default(), case.sql.concat().to_uppercase());
     for ((topic, facts), side) in case.topics.iter().flat_map(|topic| [(topic, "key"), (topic, "value")]) {
         let (kind, text) = match &facts[format!("{side}_schema")] {
@@ -138,7 +140,7 @@ fn run(case: &Case<'_>) -> Result {
     let (mut queries, mut selects, mut expected) = (Vec::new(), Vec::new(), Vec::new());
     let (mut topics, mut written) = (Topics::default(), Vec::new());
     for (at, text) in case.sql.iter().enumerate() {
-        for (_, statement) in sql::statements(text) {
+        for (_, statement) in thalweg_sql_planner::statements(text) {
             let outcome = catalog.execute(statement);
             for source in catalog.sources() {
                 registry.register_absent(source).expect("the schemas of columns are valid");
@@ -147,7 +149,7 @@ fn run(case: &Case<'_>) -> Result {
                 Ok(Outcome::Persistent(query)) => queries.push((at, query)),
                 Ok(Outcome::Answer(answer)) => selects.push((at, answer)),
                 Ok(Outcome::Insert(Inserted { topic, key, value, timestamp })) => {
-                    let timestamp = base::Timestamp(timestamp.unwrap_or(0));
+                    let timestamp = types::Timestamp(timestamp.unwrap_or(0));
                     written.push(topic.clone());
                     topics.push(&topic, at, TestRecord { key, value, timestamp, ..TestRecord::default() });
                 }
@@ -260,8 +262,13 @@ impl Topics {
         };
         let end =
             if answer.limit().is_some_and(|limit| rows.len() == limit) { "Limit Reached" } else { "Query Completed" };
-        let cells = |row: &Vec<sql::Value>| {
-            answer.columns.iter().zip(row).map(|((_, of), value)| raw(sql::to_json(value, of))).collect()
+        let cells = |row: &Vec<thalweg_sql_planner::Value>| {
+            answer
+                .columns
+                .iter()
+                .zip(row)
+                .map(|((_, of), value)| raw(thalweg_sql_planner::to_json(value, of)))
+                .collect()
         };
         let column = |((name, of), is_key): (&(String, Type), &bool)| {
             format!("`{name}` {of}{}", if *is_key && !answer.follows { " KEY" } else { "" })
@@ -284,13 +291,13 @@ fn encode(input: &Input<'_>, source: &Source) -> TestRecord {
         }
         key.extend_from_slice(&start.to_be_bytes());
     }
-    let bytes = |text: &String| match sql::from_json(&format!("{text:?}"), &Type::Bytes) {
-        Some(sql::Value::Bytes(bytes)) => Some(bytes.to_vec()),
+    let bytes = |text: &String| match thalweg_sql_planner::from_json(&format!("{text:?}"), &Type::Bytes) {
+        Some(thalweg_sql_planner::Value::Bytes(bytes)) => Some(bytes.to_vec()),
         _ => None,
     };
     let headers = input.h.iter().map(|(name, value)| (name.clone(), value.as_ref().and_then(bytes))).collect();
     let value = text(&input.v).and_then(|value| source.value_from_json(&value));
-    TestRecord { key, value, timestamp: base::Timestamp(input.ts), headers: Headers(headers) }
+    TestRecord { key, value, timestamp: types::Timestamp(input.ts), headers: Headers(headers) }
 }
 
 fn decode(topic: &str, source: &Source, record: &TestRecord) -> Output {
@@ -306,7 +313,8 @@ fn decode(topic: &str, source: &Source, record: &TestRecord) -> Output {
         });
     }
     let base64 = |value: &Vec<u8>| {
-        let shown = sql::to_json(&sql::Value::Bytes(value.as_slice().into()), &Type::Bytes);
+        let shown =
+            thalweg_sql_planner::to_json(&thalweg_sql_planner::Value::Bytes(value.as_slice().into()), &Type::Bytes);
         shown.trim_matches('"').to_owned()
     };
     let json = |text: Option<String>| raw(text.unwrap_or_else(|| "null".to_owned()));

@@ -11,14 +11,14 @@ use crate::reader::{Keys, Reader, without_window};
 use crate::relation::{How, Joined, Node, Relation};
 use crate::source::{PSEUDO, Source, Windowing};
 use crate::value::{Row, Value};
-use base::Timestamp;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
-use topology::{
+use streams_dsl::{
     EmitStrategy, Fault, JoinWindows, KGroupedStream, KStream, KTable, SessionWindows, StreamsBuilder, TimeWindows,
     Windowed,
 };
+use types::Timestamp;
 
 mod subqueries;
 mod unions;

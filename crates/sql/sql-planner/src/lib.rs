@@ -4,8 +4,8 @@
 //! topic, answer one, write a record. Nothing here reads a clock, a topic or a file.
 //!
 //! ```
-//! use sql::{Catalog, Outcome};
-//! use topology::{TestDriver, TestRecord};
+//! use thalweg_sql_planner::{Catalog, Outcome};
+//! use streams_dsl::{TestDriver, TestRecord};
 //!
 //! let mut catalog = Catalog::new(|| 0);
 //! catalog.execute("CREATE STREAM orders (price INT) WITH (KAFKA_TOPIC = 'orders', VALUE_FORMAT = 'JSON')")?;
@@ -58,7 +58,7 @@ pub use local::{Event, Local};
 pub use needed::Needed;
 pub use query::{Answer, Found, Persistent};
 pub use source::{Source, TopicSettings, Windowing};
-pub use topology::Headers;
+pub use streams_dsl::Headers;
 pub use types::Type;
 pub use value::{Row, Value};
 

@@ -3,10 +3,10 @@
 //! All partitions of a topic go to one task, so that equal keys meet however they are spread.
 
 use crate::query::{Answer, Found};
-use base::{Offset, PartitionId, Timestamp};
 use std::collections::VecDeque;
 use std::sync::Arc;
-use topology::{Fault, GlobalStores, Headers, Incoming, Invalid, MemoryStore, StateStore, Task, Topology};
+use streams_dsl::{Fault, GlobalStores, Headers, Incoming, Invalid, MemoryStore, StateStore, Task, Topology};
+use types::{Offset, PartitionId, Timestamp};
 
 /// A record of a topic.
 #[derive(Clone, Copy, Debug)]

@@ -11,14 +11,14 @@ use crate::reader::{Keys, time_of, without_window};
 use crate::source::{Source, TimeColumn, Windowing};
 use crate::types::Type;
 use crate::value::{Row, Value};
-use base::Timestamp;
 use std::cmp::Ordering;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::sync::atomic::Ordering::Relaxed;
-use topology::{Datum, Headers, Invalid, KStream, Processor, ProcessorContext, Record, StreamsBuilder, Topology};
+use streams_dsl::{Datum, Headers, Invalid, KStream, Processor, ProcessorContext, Record, StreamsBuilder, Topology};
+use types::Timestamp;
 
-type Fault = topology::Fault;
+type Fault = streams_dsl::Fault;
 
 /// A query whose results are written to a topic, for as long as it runs.
 #[derive(Debug)]

@@ -9,10 +9,10 @@ use crate::relation::Relation;
 use crate::source::{PSEUDO, Source, TimeColumn, Windowing};
 use crate::types::Type;
 use crate::value::{Row, Value};
-use base::Timestamp;
 use jiff::tz::TimeZone;
 use std::sync::Arc;
-use topology::Raw;
+use streams_dsl::Raw;
+use types::Timestamp;
 
 /// A key without its window, and that.
 type Bare<'k> = (&'k [u8], Option<(i64, i64)>);

@@ -3,7 +3,7 @@
 use crate::decimal::Decimal;
 use std::cmp::Ordering;
 use std::sync::Arc;
-use topology::{Datum, Undecodable};
+use streams_dsl::{Datum, Undecodable};
 
 /// A value. Copies share texts and whatever has parts.
 #[derive(Clone, Debug, Default)]
@@ -316,7 +316,7 @@ fn read(bytes: &mut &[u8]) -> Option<Value> {
 mod tests {
     use super::{Row, Value};
     use crate::decimal::Decimal;
-    use topology::Datum;
+    use streams_dsl::Datum;
 
     #[test]
     fn rows_are_read_as_they_were_written() {

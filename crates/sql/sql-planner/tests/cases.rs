@@ -6,10 +6,10 @@
 //! `= subject AVRO text` registers a schema, also in `JSON` or `PROTOBUF`; ids count from 1. `: name columns` says
 //! which columns a stream or table has.
 
-use sql::{Answer, Catalog, Outcome, Persistent, TestRegistry, Windowing, WrittenSchema};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use topology::{TestDriver, TestRecord};
+use streams_dsl::{TestDriver, TestRecord};
+use thalweg_sql_planner::{Answer, Catalog, Outcome, Persistent, TestRegistry, Windowing, WrittenSchema};
 
 /// A record as it stands in a case: topic, key, value and time.
 #[derive(Clone, Debug, PartialEq)]
@@ -43,7 +43,7 @@ fn json(text: Option<String>) -> String {
 fn register(registry: &TestRegistry, line: &str) {
     let mut parts = line.splitn(3, ' ').map(str::to_owned);
     let mut part = || parts.next().expect("a schema has a subject, a format and a text");
-    let (subject, kind) = (part(), schemas::SchemaType::from_name(&part()).expect("a format"));
+    let (subject, kind) = (part(), schema_formats::SchemaType::from_name(&part()).expect("a format"));
     registry.register(&WrittenSchema { subject, kind, text: part() }, None).expect("a valid schema");
 }
 
@@ -104,7 +104,7 @@ impl Case {
         let record = |Line(topic, key, value, time): &Line| TestRecord {
             key: source(topic).key_from_json(key).filter(|_| key != "null"),
             value: source(topic).value_from_json(value).filter(|_| value != "null"),
-            timestamp: base::Timestamp(*time),
+            timestamp: types::Timestamp(*time),
             ..TestRecord::default()
         };
         // Each query reads what the ones before it have written.
@@ -144,14 +144,14 @@ impl Case {
 }
 
 fn rows(answer: &Answer, topics: &[(String, TestRecord)]) -> Vec<String> {
-    let shown = |row: Vec<sql::Value>| {
-        let cells = answer.columns.iter().zip(&row).map(|((_, of), value)| sql::to_json(value, of));
+    let shown = |row: Vec<thalweg_sql_planner::Value>| {
+        let cells = answer.columns.iter().zip(&row).map(|((_, of), value)| thalweg_sql_planner::to_json(value, of));
         cells.collect::<Vec<_>>().join(" ")
     };
     values(answer, topics).into_iter().map(shown).collect()
 }
 
-fn values(answer: &Answer, topics: &[(String, TestRecord)]) -> Vec<Vec<sql::Value>> {
+fn values(answer: &Answer, topics: &[(String, TestRecord)]) -> Vec<Vec<thalweg_sql_planner::Value>> {
     if !answer.inner().is_empty() {
         let inner = answer.inner().iter().map(|inner| values(inner, topics)).collect();
         return values(&answer.knowing(inner).expect("one row stands for a value"), topics);

@@ -11,12 +11,12 @@ mod words;
 use crate::error::Error;
 use crate::permissions::User;
 use crate::session::Session;
+use auth::Accounts;
 use http_server::Stream;
 use login::Opened;
-use net::TlsServer;
-use postgres::{Catalog, Column, Connection, Datum, Demand, Key, Kind};
-use security::Accounts;
-use sql::Outcome;
+use network::TlsServer;
+use pgwire::{Catalog, Column, Connection, Datum, Demand, Key, Kind};
+use sql_planner::Outcome;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
@@ -85,7 +85,7 @@ pub async fn answer_postgres(
 impl Server {
     async fn serve(&self, stream: TcpStream, host: IpAddr) -> io::Result<()> {
         // The first half is shown as a process ID, which clients expect to be positive.
-        let [id, secret] = [net::random_bytes(), net::random_bytes()].map(i32::from_be_bytes);
+        let [id, secret] = [network::random_bytes(), network::random_bytes()].map(i32::from_be_bytes);
         let key = (id & i32::MAX, secret);
         let accounts = self.accounts.as_deref().map(|accounts| accounts as &dyn Accounts);
         match tokio::time::timeout(LOGIN_MAX, login::open(stream, key, accounts, self.tls.clone())).await?? {
@@ -122,7 +122,7 @@ enum Answered {
     Rows(Table),
     /// No rows, with the tag that ends it.
     Done(&'static str),
-    Copied(Table, postgres::CopyFormat),
+    Copied(Table, pgwire::CopyFormat),
 }
 
 impl Client {
@@ -155,7 +155,7 @@ impl Client {
     async fn meet(&mut self, demand: Demand, connection: &mut Connection) {
         match demand {
             Demand::Script(text) => {
-                let statements = sql::statements(&text);
+                let statements = sql_planner::statements(&text);
                 if statements.is_empty() {
                     connection.complete_nothing();
                 }
@@ -167,7 +167,7 @@ impl Client {
                 connection.ready();
             }
             Demand::Run(text) => {
-                if sql::statements(&text).is_empty() {
+                if sql_planner::statements(&text).is_empty() {
                     connection.complete_nothing();
                 } else {
                     self.answer(&text, false, connection).await;
@@ -266,7 +266,7 @@ impl Client {
             return self.table(text).await.map(Answered::Rows);
         }
         let read_only = || Error::said("the Postgres port is read-only; run this statement with `thalweg sql`").into();
-        if sql::is_change(&self.session.catalog.substitute(text).map_err(Error::from)?) {
+        if sql_planner::is_change(&self.session.catalog.substitute(text).map_err(Error::from)?) {
             return Err(read_only());
         }
         match self.session.execute(text).await? {
@@ -288,7 +288,7 @@ impl Client {
             || words.declared().is_some()
             || words.closed().is_some()
             || words.copied().is_some()
-            || sql::statements(text).is_empty();
+            || sql_planner::statements(text).is_empty();
         if is_silent {
             return Ok(None);
         }
@@ -324,8 +324,8 @@ impl From<Error> for Refused {
     }
 }
 
-impl From<postgres::Refusal> for Refused {
-    fn from(refusal: postgres::Refusal) -> Refused {
+impl From<pgwire::Refusal> for Refused {
+    fn from(refusal: pgwire::Refusal) -> Refused {
         Refused::Postgres(refusal.code, refusal.message)
     }
 }

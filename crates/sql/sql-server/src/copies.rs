@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::threads::Spawner;
 use client::Client;
 use parking_lot::Mutex;
-use sql::Source;
+use sql_planner::Source;
 use std::collections::BTreeMap;
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::sync::Arc;

@@ -1,6 +1,6 @@
 //! Why something cannot be done, as a sentence for the one who asked.
 
-use sql::Refused;
+use sql_planner::Refused;
 
 /// An error of a statement or a query.
 #[derive(Clone, Debug, thiserror::Error)]

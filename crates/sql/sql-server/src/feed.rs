@@ -4,15 +4,15 @@
 //! earlier one, the others wait. After the ends that the topics had at the start, records are taken as they come.
 
 use crate::error::Error;
-use base::Timestamp;
 use client::{Client, Consumer, ConsumerOptions, Isolation, PartitionRecords, Start, TopicMetadata};
 use record::RecordView;
-use sql::{Answer, Event, Found, Headers, Local, Needed, Value};
+use sql_planner::{Answer, Event, Found, Headers, Local, Needed, Value};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use streams_dsl::PartitionGroup;
 use tokio::time::{Duration, timeout};
-use topology::PartitionGroup;
+use types::Timestamp;
 
 /// So many of the newest records of each partition say what a topic looks like.
 const SAMPLES: i64 = 50;

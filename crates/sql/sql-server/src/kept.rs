@@ -14,7 +14,7 @@ use crate::error::Error;
 use crate::permissions::User;
 use crate::time::now_millis;
 use serde::{Deserialize, Serialize};
-use sql::{Catalog, Outcome, Persistent, Schemas};
+use sql_planner::{Catalog, Outcome, Persistent, Schemas};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
@@ -269,7 +269,7 @@ pub(crate) fn changes(before: &Catalog, after: &Catalog) -> Vec<Record> {
 mod tests {
     use super::{Beginning, Kept, KeptQuery, changes};
     use crate::time::now_millis;
-    use sql::{Catalog, Outcome, Schemas, TestRegistry};
+    use sql_planner::{Catalog, Outcome, Schemas, TestRegistry};
     use std::sync::Arc;
 
     const RIDES: &str = "CREATE STREAM rides (city STRING KEY, at p, n INT) WITH (KAFKA_TOPIC = 'r', FORMAT = 'JSON')";

@@ -5,11 +5,11 @@ mod remote;
 use crate::error::Error;
 use client::Client;
 use parking_lot::Mutex;
-use registry::{Cluster, Follower};
 pub use remote::RemoteRegistry;
-use schemas::Schema;
-use schemas::registry::{Change, NewSchema, State, WhichVersion};
-use sql::{Schemas, WrittenSchema};
+use schema_formats::Schema;
+use schema_formats::registry::{Change, NewSchema, State, WhichVersion};
+use schema_registry::{Cluster, Follower};
+use sql_planner::{Schemas, WrittenSchema};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
@@ -101,7 +101,7 @@ impl Registrar<'_> {
     pub(crate) async fn register(self, schema: &WrittenSchema) -> Result<(), Error> {
         let registered = match self {
             Registrar::Cluster(client) => {
-                let changed = registry::Schemas::open(client.clone()).change(registration(schema)).await;
+                let changed = schema_registry::Schemas::open(client.clone()).change(registration(schema)).await;
                 changed.map(drop).map_err(|refusal| refusal.message)
             }
             Registrar::Remote(remote) => remote.register(schema),
@@ -113,7 +113,7 @@ impl Registrar<'_> {
     pub(crate) async fn register_if_absent(self, schema: &WrittenSchema) -> Result<(), Error> {
         let latest = match self {
             Registrar::Cluster(client) => {
-                let state = registry::Schemas::open(client.clone()).read().await;
+                let state = schema_registry::Schemas::open(client.clone()).read().await;
                 state.map(|state| latest_id(&state, &schema.subject)).map_err(|refusal| unreadable(&refusal.message))
             }
             Registrar::Remote(remote) => remote.latest_id(&schema.subject),

@@ -11,10 +11,10 @@ use crate::feed::Sink;
 use crate::session::Session;
 use client::Client;
 use http_server::{Body, Listener, Request, Response};
-use registry::{Entrance, User, Users};
 use rows::{Form, Rows};
+use schema_registry::{Entrance, User, Users};
 use serde_json::{Value as Json, json};
-use sql::{Answer, Outcome};
+use sql_planner::{Answer, Outcome};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 use std::net::IpAddr;
@@ -36,7 +36,7 @@ const VERSION: &str = "0.29.0";
 pub async fn serve(listener: Listener, entry: Entry, entrance: Entrance) -> std::io::Error {
     const SERVICE: &str = "thalweg-sql";
     let users = Users::new(SERVICE, "Sql", entrance, &listener);
-    let client = registry::connect(entry.cluster().clone(), SERVICE).await;
+    let client = schema_registry::connect(entry.cluster().clone(), SERVICE).await;
     let rest = Rc::new(Rest { users, client, entry, following: RefCell::default(), queries: Cell::new(0) });
     http_server::serve(listener, move |request| answer(Rc::clone(&rest), request)).await
 }
@@ -95,7 +95,7 @@ fn reply(status: u16, body: &Json) -> Response {
 }
 
 async fn answer(rest: Rc<Rest>, mut request: Request) -> Response {
-    let user = match registry::user_of(&rest.users, &request).await {
+    let user = match schema_registry::user_of(&rest.users, &request).await {
         Ok(user) => user,
         Err(response) => return response,
     };
@@ -193,7 +193,7 @@ impl Rest {
         let mut session = self.session(asker);
         asked.set(&mut session);
         let mut done = Vec::new();
-        for (_, statement) in sql::statements(&asked.statement) {
+        for (_, statement) in sql_planner::statements(&asked.statement) {
             let statement = statement.trim();
             match run(&mut session, statement).await {
                 Ok(entity) => done.extend(entity),
@@ -285,7 +285,7 @@ impl Rest {
 
 /// Runs a statement of `/ksql`; `None` where there is nothing to say.
 async fn run(session: &mut Session, statement: &str) -> Result<Option<Json>, Error> {
-    if sql::is_change(statement) {
+    if sql_planner::is_change(statement) {
         return Ok(Some(entities::changed(&session.change(statement).await?, statement)));
     }
     match session.execute(statement).await? {

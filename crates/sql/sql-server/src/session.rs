@@ -13,7 +13,7 @@ use crate::time::now_millis;
 use crate::topics::Topics;
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, Producer, ProducerOptions, ToSend, TopicMetadata};
-use sql::{
+use sql_planner::{
     Answer, Catalog, Event, Headers, Inserted, Local, Needed, Outcome, Persistent, Source, TopicSettings, Value,
 };
 use std::pin::Pin;
@@ -217,7 +217,7 @@ impl Session {
         let found = found.ok_or_else(|| Error::said(format!("there is no topic {topic}; SHOW TOPICS lists them")))?;
         let topic = &found.name;
         let samples = feed::newest(&self.client, &found, GUESSING_MAX).await?;
-        let samples: Vec<sql::Sample<'_>> =
+        let samples: Vec<sql_planner::Sample<'_>> =
             samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
         session.catalog.guess(topic, topic, &samples)?;
         session.catalog.set("auto.offset.reset", if from_beginning { "earliest" } else { "latest" });
@@ -314,7 +314,8 @@ pub(crate) async fn guess(
     if samples.is_empty() {
         return Err(Error::said(format!("{} has no records, so nothing is known of its columns", topic.name)));
     }
-    let samples: Vec<sql::Sample<'_>> = samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
+    let samples: Vec<sql_planner::Sample<'_>> =
+        samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
     catalog.guess(name, &topic.name, &samples)?;
     Ok(true)
 }

@@ -15,7 +15,7 @@ use client::{
     Admin, Client, Fold, PartitionRecords, Producer, ProducerOptions, StateTopic, ToSend, Transactional, read_state,
 };
 use decide::Decision;
-use sql::Catalog;
+use sql_planner::Catalog;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;

@@ -1,8 +1,8 @@
 //! A few threads for all queries: one that rests costs no thread.
 
 use client::Client;
-use net::ChannelOptions;
-use registry::Cluster;
+use network::ChannelOptions;
+use schema_registry::Cluster;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -122,7 +122,7 @@ fn channel() -> ChannelOptions {
 
 async fn run(cluster: Cluster, mut jobs: mpsc::Receiver<Job>, mut stop: watch::Receiver<bool>) {
     let client = tokio::select! {
-        client = registry::connect_with(cluster, channel()) => client,
+        client = schema_registry::connect_with(cluster, channel()) => client,
         _ = stop.wait_for(|stop| *stop) => return,
     };
     let mut working = JoinSet::new();

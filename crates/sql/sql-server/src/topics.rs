@@ -5,7 +5,7 @@ use crate::permissions::Permissions;
 use crate::registered::Registrar;
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, ClusterMetadata, ConfigResource, NewTopic};
-use sql::{Persistent, Source, TopicSettings};
+use sql_planner::{Persistent, Source, TopicSettings};
 
 /// Prepares topics for statements.
 pub(crate) struct Topics<'a> {

@@ -5,7 +5,7 @@
 //! never evicts the tail that other consumers read; a range that is still to be sent stays. A connection has one range
 //! under way, so the queue is bounded by the connections.
 
-use net::{SendFile, Warming};
+use network::{SendFile, Warming};
 use parking_lot::{Condvar, Mutex};
 use std::collections::VecDeque;
 use std::future::Future;
@@ -168,7 +168,7 @@ impl Brought {
 #[cfg(test)]
 mod tests {
     use super::{BROUGHT_BYTES_MAX, ColdReads};
-    use net::SendFile;
+    use network::SendFile;
     use parking_lot::Mutex;
     use std::io;
     use std::os::fd::BorrowedFd;

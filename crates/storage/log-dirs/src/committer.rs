@@ -6,11 +6,11 @@
 //! costs a sync now and then, and no waiting round carries its bytes. The queue is bounded by the number of partitions,
 //! since a partition stands in it at most twice. The committer does not know what a log is; a [`Commit`] does.
 
-use base::{Clock, Monotonic};
 use parking_lot::{Condvar, Mutex, MutexGuard};
+use partition_log::{DiskError, SyncTicket};
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{DiskError, SyncTicket};
+use types::{Clock, Monotonic};
 
 /// The longest time in milliseconds between an append that no request waits for and the begin of its commit. If this
 /// were longer, an acks=all commit could wait until tens of megabytes of acks=1 data are synced.

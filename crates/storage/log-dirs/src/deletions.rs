@@ -3,10 +3,10 @@
 //! A deletion is only handed in here: removing ten thousand folders takes seconds, and belongs on a thread that no
 //! request waits for. The next start removes those that a stop leaves; it knows them by their names.
 
-use base::{Clock, Monotonic};
 use parking_lot::Mutex;
+use partition_log::{Deletion, LogDir};
 use std::sync::Arc;
-use storage::{Deletion, LogDir};
+use types::{Clock, Monotonic};
 
 /// The deletions of one log dir that are to be carried out.
 pub struct Deletions {

@@ -4,12 +4,12 @@ use crate::Committer;
 use crate::Deletions;
 use crate::Flusher;
 use crate::Room;
-use base::{Clock, Offset, TopicPartition, Uuid};
 use parking_lot::Mutex;
+use partition_log::{DiskError, LogDir, LogError, OffsetCheckpoint, Space, WriteAhead, WriteAheadKey, checkpoint_name};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, OnceLock};
-use storage::{DiskError, LogDir, LogError, OffsetCheckpoint, Space, WriteAhead, WriteAheadKey, checkpoint_name};
+use types::{Clock, Offset, TopicPartition, Uuid};
 
 /// Hears of what took a log dir offline.
 type OnOffline = Box<dyn Fn(&DiskError) + Send + Sync>;

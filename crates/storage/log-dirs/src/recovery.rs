@@ -3,12 +3,12 @@
 //! Several threads report at once; what they count is only ever shown. It does not know what a log is, nor who recovers
 //! it.
 
-use base::{Clock, Monotonic};
 use parking_lot::Mutex;
+use partition_log::{Recovery, RecoveryWatch};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use storage::{Recovery, RecoveryWatch};
 use telemetry::Metrics;
+use types::{Clock, Monotonic};
 
 /// How often a line in the log says how far it is, in milliseconds.
 const LINE_INTERVAL_MS: i64 = 2_000;
@@ -114,9 +114,9 @@ impl RecoveryWatch for RecoveryProgress {
 #[cfg(test)]
 mod tests {
     use super::RecoveryProgress;
+    use partition_log::{Recovery, RecoveryWatch};
     use std::sync::Arc;
-    use storage::{Recovery, RecoveryWatch};
-    use testing::ManualClock;
+    use test_util::ManualClock;
 
     #[test]
     fn what_is_left_is_counted_down() {

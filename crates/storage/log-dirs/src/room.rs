@@ -5,8 +5,8 @@
 //! a few bytes of their own. So a reserve is kept from producers. It is measured by housekeeping and counted down in
 //! between; internal topics and the metadata log do not ask.
 
-use base::{ErrorCode, Refusal};
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use types::{ErrorCode, Refusal};
 
 /// Counts the bytes that producers may still write to a log dir before its reserve is touched.
 #[derive(Debug)]
@@ -65,7 +65,7 @@ impl Room {
 #[cfg(test)]
 mod tests {
     use super::Room;
-    use base::ErrorCode;
+    use types::ErrorCode;
 
     #[test]
     fn the_reserve_is_kept_and_room_comes_back() {

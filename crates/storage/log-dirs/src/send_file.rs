@@ -1,9 +1,9 @@
 //! A segment as something that a connection can send.
 
-use net::SendFile;
+use network::SendFile;
+use partition_log::SegmentReader;
 use std::io;
 use std::os::fd::BorrowedFd;
-use storage::SegmentReader;
 
 /// A segment's file, until it is removed from the disk.
 #[derive(Debug)]

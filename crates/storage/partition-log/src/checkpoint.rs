@@ -2,10 +2,10 @@
 
 use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
-use base::{Offset, TopicPartition};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
+use types::{Offset, TopicPartition};
 
 /// Names of the offset checkpoints at the top of a log dir.
 pub mod checkpoint_name {
@@ -105,8 +105,8 @@ pub(crate) fn read<const WORDS: usize>(disk: &dyn Disk, path: &Path) -> Result<V
 mod tests {
     use super::{OffsetCheckpoint, checkpoint_name};
     use crate::{Disk, FaultyMemDisk, LogError, OpenMode};
-    use base::{Offset, TopicPartition};
     use std::path::Path;
+    use types::{Offset, TopicPartition};
 
     #[test]
     fn the_file_is_kafkas() {

@@ -20,7 +20,6 @@ use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::{DiskError, ReadError};
 use crate::folder::Folder;
 use crate::{LogConfig, TxnEntry};
-use base::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use key_map::{KeyMap, NewestOffsets, Sought};
 use record::control::ControlType;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, Horizon, Judge, Left, RecordView, Scratch};
@@ -29,6 +28,7 @@ use std::collections::BTreeMap;
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use transactions::Transactions;
+use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Bytes that are read at a time.
 const READ: usize = 1 << 20;

@@ -5,9 +5,9 @@ use crate::disk::{Disk, DiskLock};
 use crate::error::{DiskError, LogError};
 use crate::folder::Folder;
 use crate::write_ahead::{Replayed, replay};
-use base::{TopicPartition, Uuid};
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
+use types::{TopicPartition, Uuid};
 
 const META: &str = "meta.properties";
 const CLEAN: &str = ".kafka_cleanshutdown";

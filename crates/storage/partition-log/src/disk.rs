@@ -1,11 +1,11 @@
 //! The one seam to the file system: low and dumb, so that a test can stand a faulty disk in its place.
 
-use base::Timestamp;
 use std::fmt::Debug;
 use std::io::{self, IoSlice};
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use types::Timestamp;
 
 mod open_file;
 mod real;

@@ -3,8 +3,8 @@
 use crate::checkpoint::{self, Lines};
 use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
-use base::{LeaderEpoch, Offset};
 use std::path::{Path, PathBuf};
+use types::{LeaderEpoch, Offset};
 
 /// An epoch and its first offset.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,8 +1,8 @@
 //! Faults of a log dir, and refusals of a log.
 
-use base::{LeaderEpoch, Offset};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use types::{LeaderEpoch, Offset};
 
 /// The disk said no. Takes the log dir offline and is never retried into silence (R21, R25).
 #[derive(Clone, Debug, thiserror::Error)]

@@ -1,7 +1,7 @@
 //! The names of a log's files.
 
-use base::Offset;
 use std::path::{Path, PathBuf};
+use types::Offset;
 
 /// The name of a file of the segment that begins at `base`.
 pub(crate) fn name(base: Offset, suffix: &str) -> String {

@@ -3,9 +3,9 @@
 //! A node may have a hundred thousand partitions, and a log dir's path may be long, so no log keeps a copy of the path.
 //! A file's path is composed when the file is opened, or when an error names it.
 
-use base::Offset;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use types::Offset;
 
 /// Where the files of one log are.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -70,8 +70,8 @@ impl From<PathBuf> for Folder {
 #[cfg(test)]
 mod tests {
     use super::Folder;
-    use base::Offset;
     use std::path::Path;
+    use types::Offset;
 
     #[test]
     fn paths_are_composed_as_the_file_system_has_them() {

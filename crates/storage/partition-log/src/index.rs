@@ -7,8 +7,8 @@
 
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
-use base::{Offset, ProducerId, Timestamp};
 use std::path::{Path, PathBuf};
+use types::{Offset, ProducerId, Timestamp};
 
 /// Entries that gather in memory before they are written, and that are read at once: one page of offset entries.
 const TAIL_MAX: usize = 512;

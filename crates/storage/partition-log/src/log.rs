@@ -29,10 +29,10 @@ use crate::folder::Folder;
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::{Segment, Write};
 use crate::write_ahead::WriteAhead;
-use base::{LeaderEpoch, Monotonic, Offset, Timestamp, Uuid};
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, TimestampType, ValidBatch};
 use std::path::PathBuf;
 use std::sync::Arc;
+use types::{LeaderEpoch, Monotonic, Offset, Timestamp, Uuid};
 
 pub use clean::Dirt;
 pub use read::{FoundTimestamp, Slice};

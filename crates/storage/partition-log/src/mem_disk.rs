@@ -9,7 +9,6 @@ mod file;
 mod names;
 
 use crate::disk::{Disk, DiskFile, DiskLock, Entry, OpenMode, Space};
-use base::{SeededRng, Timestamp};
 use file::File;
 use names::{Names, Node, missing};
 use std::collections::BTreeSet;
@@ -17,6 +16,7 @@ use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use types::{SeededRng, Timestamp};
 
 /// The room of a disk that is not limited.
 const ROOM: u64 = 1 << 39;

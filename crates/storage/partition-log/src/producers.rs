@@ -7,9 +7,9 @@
 mod snapshot;
 mod transactions;
 
-use base::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Timestamp};
 use record::BatchHeader;
 use std::collections::{BTreeMap, VecDeque};
+use types::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, Timestamp};
 
 pub(crate) use snapshot::SUFFIX as SNAPSHOT;
 pub use transactions::NewTransaction;

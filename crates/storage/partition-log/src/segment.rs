@@ -8,9 +8,9 @@ use crate::error::{DiskError, ReadError};
 use crate::folder::Folder;
 use crate::index::{Index, OffsetEntry, TimeEntry};
 use crate::ticket::UnsyncedWrite;
-use base::{Offset, Timestamp};
 use record::{BATCH_OVERHEAD, BatchError, BatchHeader};
 use std::sync::Arc;
+use types::{Offset, Timestamp};
 
 /// Bytes read at a time while looking for a batch.
 const SCAN: usize = 4 * 1024;

@@ -3,9 +3,9 @@
 use crate::disk::{Disk, DiskFile, OpenFile, OpenMode};
 use crate::error::DiskError;
 use crate::file_names::path;
-use base::{Offset, Uuid};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use types::{Offset, Uuid};
 
 /// Names the log that bytes in the write-ahead file belong to: its folder in the log dir, and the id of its topic,
 /// since another topic may get a folder of the same name (R30).

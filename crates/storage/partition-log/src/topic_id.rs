@@ -5,8 +5,8 @@
 
 use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
-use base::Uuid;
 use std::path::Path;
+use types::Uuid;
 
 /// The file's name in a partition's folder.
 pub(crate) const FILE: &str = "partition.metadata";
@@ -92,8 +92,8 @@ pub(crate) fn owner_known(disk: &dyn Disk, folder: &Path, id: Uuid) -> Result<Ow
 mod tests {
     use super::{Owner, owner, text};
     use crate::{Disk, FaultyMemDisk, LogError, OpenMode};
-    use base::{SeededRng, Uuid};
     use std::path::Path;
+    use types::{SeededRng, Uuid};
 
     fn owner_of(bytes: &[u8], id: Uuid) -> Result<Owner, LogError> {
         let disk = FaultyMemDisk::new(1);

@@ -30,13 +30,13 @@ use crate::commit::write_back;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::ticket::{SyncTicket, WriteAheadKey};
-use base::{Monotonic, Offset, SeededRng};
 use block::{Control, SLOTS_AT, put_bytes, put_cut, put_follows, seal};
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::Duration;
+use types::{Monotonic, Offset, SeededRng};
 
 pub use replay::{PASSED_BY_FILE, Replayed, replay};
 

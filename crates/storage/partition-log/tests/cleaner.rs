@@ -1,13 +1,13 @@
 //! Compaction beside Apache Kafka's: small partitions before and after each cleaning, as Kafka 4.4.0's own log and
 //! cleaner left them under a clock that stands still (`golden/cleaned-by-kafka.txt`).
 
-use base::{LeaderEpoch, Monotonic, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
 use record::{BatchBuilder, BatchOptions, Batches, Codec, NewRecord, ValidBatch};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use storage::{CleanLimits, Cleaning, Disk, FaultyMemDisk, Log, LogConfig, LogOptions, OpenMode, Pace};
+use thalweg_partition_log::{CleanLimits, Cleaning, Disk, FaultyMemDisk, Log, LogConfig, LogOptions, OpenMode, Pace};
+use types::{LeaderEpoch, Monotonic, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
 const GOLDEN: &str = include_str!("golden/cleaned-by-kafka.txt");
 const FOLDER: &str = "/d/t-0";

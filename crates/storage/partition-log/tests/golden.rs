@@ -5,16 +5,16 @@
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-use base::{Offset, Timestamp};
 use record::Batches;
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use storage::{
+use thalweg_partition_log::{
     Disk, FaultyMemDisk, Log, LogConfig, LogDir, LogDirState, LogOptions, OpenMode, PartitionDir, ProducerStates,
     Recovery, TxnEntry, offset_of_file,
 };
+use types::{Offset, Timestamp};
 
 const TOPICS: [&str; 6] = ["codecs", "compacted", "epochs", "rolled", "trimmed", "txn"];
 
@@ -59,7 +59,7 @@ fn config(topic: &str) -> LogConfig {
 }
 
 fn open(disk: &FaultyMemDisk, state: &LogDirState, topic: &str, clean: bool) -> (Log, Recovery) {
-    let tp = base::TopicPartition::new(topic, 0);
+    let tp = types::TopicPartition::new(topic, 0);
     let log_start = state.log_starts.0.get(&tp).copied().unwrap_or(Offset::ZERO);
     let recovery_point = if clean { state.recovery_points.0[&tp] } else { Offset::ZERO };
     let options = LogOptions {
@@ -190,7 +190,7 @@ fn dumped_producers() -> BTreeMap<(String, i64), Vec<[i64; 8]>> {
 }
 
 fn rows(states: &ProducerStates) -> Vec<[i64; 8]> {
-    let row = |(id, entry): (base::ProducerId, &storage::ProducerEntry)| {
+    let row = |(id, entry): (types::ProducerId, &thalweg_partition_log::ProducerEntry)| {
         let last = entry.batches.back();
         [
             id.0,
@@ -216,7 +216,7 @@ fn the_log_dir_is_understood() {
     assert!(state.unknown.is_empty());
     let known = expected();
     for topic in TOPICS {
-        let tp = base::TopicPartition::new(topic, 0);
+        let tp = types::TopicPartition::new(topic, 0);
         assert_eq!(state.high_watermarks.0[&tp].0, known[topic].end);
     }
 }
@@ -268,7 +268,7 @@ fn producers_folded_from_the_log_are_those_of_kafkas_last_snapshot() {
     // away.
     for topic in ["rolled", "trimmed", "txn"] {
         let (disk, state) = data();
-        let known = &dumped[&(topic.to_owned(), state.recovery_points.0[&base::TopicPartition::new(topic, 0)].0)];
+        let known = &dumped[&(topic.to_owned(), state.recovery_points.0[&types::TopicPartition::new(topic, 0)].0)];
         for entry in disk.list(&dir(topic)).unwrap() {
             if entry.name.ends_with(".snapshot") {
                 disk.remove_file(&dir(topic).join(entry.name)).unwrap();

@@ -3,22 +3,22 @@
 
 #![expect(clippy::unwrap_used, reason = "a test")]
 
-use base::{LeaderEpoch, Offset, Timestamp};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::path::Path;
 use std::sync::Arc;
-use storage::{Log, LogConfig, LogOptions, RealDisk};
-use testing::Scratch;
+use test_util::Scratch;
+use thalweg_partition_log::{Log, LogConfig, LogOptions, RealDisk};
+use types::{LeaderEpoch, Offset, Timestamp};
 
 #[global_allocator]
-static ALLOCATOR: allocations::Counting = allocations::Counting;
+static ALLOCATOR: counting_allocator::Counting = counting_allocator::Counting;
 
 const ROUNDS: i64 = 2_000;
 
 fn allocations(work: impl FnOnce()) -> u64 {
-    let before = allocations::of_this_thread();
+    let before = counting_allocator::of_this_thread();
     work();
-    allocations::of_this_thread() - before
+    counting_allocator::of_this_thread() - before
 }
 
 fn append(log: &mut Log, batch: &[u8], rounds: i64) {

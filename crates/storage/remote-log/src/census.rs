@@ -6,8 +6,8 @@
 //! another cluster, and is left alone.
 
 use crate::{Event, Place, SegmentState};
-use base::Uuid;
 use std::collections::BTreeSet;
+use types::Uuid;
 
 /// All copies that the metadata tell of. A copy that moved to a topic that was brought back has the same id there.
 #[derive(Clone, Debug, Default)]
@@ -51,7 +51,7 @@ mod tests {
     use crate::layout::object_key;
     use crate::remote_log::tests::{change, segment};
     use crate::{Event, Place, SegmentState};
-    use base::Uuid;
+    use types::Uuid;
 
     #[test]
     fn only_what_a_deleted_copy_has_left_is_an_orphan() {

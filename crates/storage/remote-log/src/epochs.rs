@@ -1,7 +1,7 @@
 //! The leader epochs of a log: they tell its records from those of a leader that was replaced.
 
 use crate::RemoteSegment;
-use base::{LeaderEpoch, Offset};
+use types::{LeaderEpoch, Offset};
 
 /// Where each leader epoch of a log began, oldest first. Below the first entry nothing is known.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

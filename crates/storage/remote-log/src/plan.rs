@@ -4,8 +4,8 @@
 //! not finished, or that holds what others hold too, is deleted only while those others are there.
 
 use crate::{Lineage, RemoteLog, RemoteSegment, SegmentState};
-use base::{NodeId, Offset, Timestamp, Uuid};
 use std::collections::BTreeSet;
+use types::{NodeId, Offset, Timestamp, Uuid};
 
 /// A copy of another node may still be under way for so long. Deleting it earlier would lose nothing, but leave objects
 /// that no record tells of.

@@ -2,12 +2,12 @@
 
 use crate::murmur2::murmur2;
 use crate::{RemoteSegment, SegmentState};
-use base::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 use protocol::messages::remote_log_segment_metadata_record as metadata;
 use protocol::messages::remote_log_segment_metadata_update_record as update;
 use protocol::messages::remote_partition_delete_metadata_record as deletion;
 use protocol::wire::{Decode, DecodeError, Encode, Reader, Writer};
 use std::borrow::Cow;
+use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// The only version of the frame around a record.
 const FRAME_VERSION: u32 = 1;

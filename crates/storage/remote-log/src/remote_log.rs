@@ -1,8 +1,8 @@
 //! The copied segments of one partition, as a fold over the records that tell of it.
 
 use crate::{DeletionState, Event, Lineage, RemoteSegment, SegmentState};
-use base::{Offset, Timestamp, Uuid};
 use std::collections::BTreeMap;
+use types::{Offset, Timestamp, Uuid};
 
 /// All copies of a partition's segments. Copies may overlap: a leader that was replaced may have copied the same
 /// records.

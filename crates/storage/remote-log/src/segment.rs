@@ -1,6 +1,6 @@
 //! One copy of a segment, as `__remote_log_metadata` tells of it.
 
-use base::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
+use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// The life of a copy. The numbers are Kafka's, and only grow.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,16 +1,17 @@
 //! Puts a segment into a folder as a node does, so that another program can judge the objects: Aiven's plug-in for
 //! Apache Kafka reads them.
 //!
-//! `cargo run -p stores --example put_segment -- FILES OUT [NAME=VALUE..]`: `FILES` holds what `testdata/source` of
+//! `cargo run -p thalweg-remote-storage --example put_segment -- FILES OUT [NAME=VALUE..]`: `FILES` holds what
+//! `testdata/source` of
 //! `tiers` does, and the rest are configs such as `chunk.size=1024`.
 
-use base::{LeaderEpoch, NodeId, Offset, Timestamp};
+use remote_log::layout::Indexes;
+use remote_log::{Place, RemoteSegment, SegmentState};
 use std::collections::BTreeMap;
 use std::io;
 use std::path::Path;
-use stores::{Source, Store, StoreSettings};
-use tiers::layout::Indexes;
-use tiers::{Place, RemoteSegment, SegmentState};
+use thalweg_remote_storage::{Source, Store, StoreSettings};
+use types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
 struct File(Vec<u8>);
 

@@ -1,17 +1,18 @@
 //! Copies a segment to a store, reads it, and deletes it: whether a store and its configs do.
 //!
 //! ```text
-//! cargo run -p stores --example round-trip -- storage.backend.class=S3Storage storage.s3.bucket.name=b ..
+//! cargo run -p thalweg-remote-storage --example round-trip -- storage.backend.class=S3Storage storage.s3.bucket.name=b
+//! ..
 //! ```
 
-use base::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 use record::{BatchBuilder, BatchOptions, NewRecord};
+use remote_log::layout::Indexes;
+use remote_log::{Place, RemoteSegment, SegmentState};
 use std::collections::BTreeMap;
 use std::io;
 use std::sync::Arc;
-use stores::{Copied, Reader, Source, Store, StoreSettings};
-use tiers::layout::Indexes;
-use tiers::{Place, RemoteSegment, SegmentState};
+use thalweg_remote_storage::{Copied, Reader, Source, Store, StoreSettings};
+use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// More than one part of an upload.
 const BATCHES: i64 = 12_000;
@@ -64,7 +65,7 @@ async fn main() -> Result<(), String> {
     let (copied, file) = segment();
     let of = (&*copied.place, &*copied.segment);
     let indexes = Indexes { offsets: vec![0; 8], times: vec![0; 12], ..Indexes::default() };
-    let failed = |fault: stores::Fault| fault.to_string();
+    let failed = |fault: thalweg_remote_storage::Fault| fault.to_string();
     store.put(of, &file, &indexes, u64::MAX).await.map_err(failed)?;
     let records = Reader::new(Arc::clone(&store)).read(&copied, Offset(0), file.0.len(), true).await.map_err(failed)?;
     let mut read = vec![0; records.len()];

@@ -5,6 +5,7 @@ use crate::cache::Cache;
 use crate::settings::EncryptionSettings;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use remote_log::layout::{BadObject, Encryption};
 use ring::aead::{AES_256_GCM, Aad, LessSafeKey, NONCE_LEN, Nonce, UnboundKey};
 use ring::rand::{SecureRandom, SystemRandom};
 use rsa::pkcs8::{DecodePrivateKey, DecodePublicKey};
@@ -13,7 +14,6 @@ use sha3::Sha3_512;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
-use tiers::layout::{BadObject, Encryption};
 
 /// Bytes that encryption adds to each chunk and each index: the nonce before it and the tag after it.
 pub(crate) const ADDED_BYTES: u64 = (NONCE_LEN + 16) as u64;

@@ -3,7 +3,6 @@
 //! As with S3, an object is there whole or not at all, and a request whose answer is lost may have been carried out.
 
 use async_trait::async_trait;
-use base::SeededRng;
 use futures_util::stream::BoxStream;
 use futures_util::{FutureExt, StreamExt};
 use object_store::memory::InMemory;
@@ -17,6 +16,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
+use types::SeededRng;
 
 /// Faults, as how many of a hundred requests meet each.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

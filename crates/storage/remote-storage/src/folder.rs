@@ -57,7 +57,7 @@ fn read_blocks(file: &File, position: u64, len: usize, buffers: &Arc<Buffers>) -
 #[cfg(test)]
 mod tests {
     use super::*;
-    use testing::Scratch;
+    use test_util::Scratch;
 
     #[test]
     fn any_range_is_read_whatever_its_place_among_the_blocks() {

@@ -10,7 +10,7 @@ use hyper::client::conn::http1::{self, SendRequest};
 use hyper::header::HOST;
 use hyper::http::{HeaderValue, Uri};
 use hyper_util::rt::TokioIo;
-use net::{TlsClient, TlsSettings};
+use network::{TlsClient, TlsSettings};
 use object_store::ClientOptions;
 use object_store::client::{
     HttpClient, HttpConnector, HttpError, HttpErrorKind, HttpRequest, HttpRequestBody, HttpResponse, HttpResponseBody,

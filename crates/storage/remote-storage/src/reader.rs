@@ -5,14 +5,14 @@
 
 use crate::cache::{Cache, Need};
 use crate::store::{Fault, Store};
-use base::{LeaderEpoch, Offset, Timestamp, Uuid};
 use bytes::Bytes;
+use partition_log::TxnEntry;
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView, Scratch, TimestampType};
+use remote_log::layout::{self, BadObject, IndexKind, Manifest};
+use remote_log::{Place, RemoteSegment};
 use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
-use storage::TxnEntry;
-use tiers::layout::{self, BadObject, IndexKind, Manifest};
-use tiers::{Place, RemoteSegment};
+use types::{LeaderEpoch, Offset, Timestamp, Uuid};
 
 /// Manifests that are remembered: some hundred bytes each, and more where chunks are compressed.
 const MANIFESTS_MAX: usize = 1_000;

@@ -10,12 +10,12 @@ use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;
 use object_store::{GetOptions, GetResult, GetResultPayload, ObjectStore, ObjectStoreExt, PutPayload};
 use record::BatchHeader;
+use remote_log::layout::{self, BadObject, Chunks, Indexes, Manifest, object_key};
+use remote_log::{Place, RemoteSegment};
 use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
-use tiers::layout::{self, BadObject, Chunks, Indexes, Manifest, object_key};
-use tiers::{Place, RemoteSegment};
 
 /// How long one request of a read may take with all its attempts. A client waits for it.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);

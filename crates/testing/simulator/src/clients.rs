@@ -21,10 +21,10 @@ pub(crate) use teller::Teller;
 
 use crate::controls::Control;
 use crate::model::Model;
-use base::{ErrorCode, Monotonic, SeededRng, Timestamp};
 use protocol::frame;
 use protocol::wire::{Decode, Encode, Reader, Request};
 use std::collections::VecDeque;
+use types::{ErrorCode, Monotonic, SeededRng, Timestamp};
 
 /// A topic that is there from the beginning to the end, so that APIs that name topics can be used.
 pub(crate) const STATIC_TOPICS: [&str; 2] = ["alpha", "beta"];

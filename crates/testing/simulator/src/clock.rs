@@ -1,9 +1,9 @@
 //! Virtual time. The wall clock goes with the monotonic one, but now and then a little apart, since no decision about
 //! safety may read it.
 
-use base::{Clock, Monotonic, Timestamp};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use types::{Clock, Monotonic, Timestamp};
 
 /// 2026-01-01T00:00:00Z.
 const BEGIN_MS: i64 = 1_767_225_600_000;

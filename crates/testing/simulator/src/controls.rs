@@ -4,12 +4,12 @@
 //! by name. Between nodes a request loses a field, or a node its memory of a vote.
 
 use crate::disk::Lie;
-use net::Outbound;
+use network::Outbound;
 use protocol::ApiKey;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::wire::{Decode, Reader};
+use remote_storage::StoreFaults;
 use server::LeftOut;
-use stores::StoreFaults;
 
 /// A measure that is left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -137,7 +137,7 @@ impl Control {
     /// The measures that the node leaves out.
     pub(crate) fn left_out(self) -> LeftOut {
         LeftOut {
-            logs: storage::LeftOut {
+            logs: partition_log::LeftOut {
                 index_rebuild: self == Control::IndexTrusted,
                 torn_tail_cut: self == Control::TornTailAccepted,
                 producer_replay: self == Control::ProducersNotRebuilt,

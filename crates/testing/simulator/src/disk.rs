@@ -1,9 +1,9 @@
 //! A disk that leaves out what it was asked for, for negative controls: a node on it must be found out.
 
+use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
-use storage::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode};
 
 /// The syncs that the disk only pretends to do.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

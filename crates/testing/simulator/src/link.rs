@@ -5,7 +5,7 @@
 //! are read as they are sent.
 
 use crate::trace::Trace;
-use net::{FilePiece, Outgoing, Reply, Undecided, Warming};
+use network::{FilePiece, Outgoing, Reply, Undecided, Warming};
 use server::{SteppedConnection, SteppedNode};
 use std::collections::VecDeque;
 use std::future::Future;

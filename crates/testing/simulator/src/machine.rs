@@ -6,14 +6,14 @@ use crate::disk::LyingDisk;
 use crate::model::LOCK_MS;
 use crate::options::{Options, Subject, numbered};
 use crate::peers::OfProcess;
-use base::{Clock, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
+use partition_log::{Disk, FaultyMemDisk, MetaProperties};
 use record::control::{Voter, VoterEndpoint, Voters};
 use server::{Environment, InTurn, Lanes, Network, SteppedNode, TiersOutside};
 use std::path::Path;
 use std::sync::Arc;
-use storage::{Disk, FaultyMemDisk, MetaProperties};
+use types::{Clock, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 /// Half of a write-ahead file in a cluster: small, so that it is full now and then.
@@ -142,7 +142,7 @@ impl Machine {
             lanes: Some(self.lanes.clone()),
             tiers,
             seed: self.seeds.next_u64(),
-            write_ahead_bytes: if self.is_alone { storage::AREA_BYTES } else { WRITE_AHEAD_BYTES },
+            write_ahead_bytes: if self.is_alone { partition_log::AREA_BYTES } else { WRITE_AHEAD_BYTES },
             left_out: self.control.map(Control::left_out).unwrap_or_default(),
             release_memory: |_| {},
         };
@@ -155,7 +155,8 @@ impl Machine {
 
     /// The end of the newest snapshot of the metadata on its disk, or 0. A listing sets off none of the disk's faults.
     pub(crate) fn snapshot_end(&self) -> Offset {
-        let files = self.disk.list(&Path::new("/d1").join(quorum::METADATA_DIR)).expect("the metadata dir is there");
+        let files =
+            self.disk.list(&Path::new("/d1").join(raft_runtime::METADATA_DIR)).expect("the metadata dir is there");
         let snapshots = files.iter().filter_map(|file| raft::SnapshotId::parse(&file.name));
         snapshots.map(|snapshot| snapshot.end_offset).max().unwrap_or(Offset::ZERO)
     }
@@ -221,7 +222,7 @@ impl Machine {
 
 /// Leaves a node without its vote, and without the leader that it has seen, of the epoch that it is in.
 fn forget_vote(disk: &FaultyMemDisk) -> std::io::Result<()> {
-    let path = Path::new("/d1").join(quorum::METADATA_DIR).join("quorum-state");
+    let path = Path::new("/d1").join(raft_runtime::METADATA_DIR).join("quorum-state");
     let Some(text) = disk.read(&path)? else { return Ok(()) };
     let state = raft::ElectionState::from_json(&String::from_utf8_lossy(&text)).map_err(std::io::Error::other)?;
     let forgetful = raft::ElectionState { voted: None, leader: None, ..state };
@@ -372,8 +373,8 @@ fn format(
                 kraft_version_max: 1,
             };
             let voters = is_founder.then(|| Voters { voters: vec![voter] });
-            let levels = quorum::first_levels(MetadataVersion::LATEST);
-            let written = quorum::write_bootstrap(disk, dir, now, &levels, voters.as_ref());
+            let levels = raft_runtime::first_levels(MetadataVersion::LATEST);
+            let written = raft_runtime::write_bootstrap(disk, dir, now, &levels, voters.as_ref());
             written.map_err(|error| error.to_string())?;
         }
         let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id, directory_id: Some(directory_id) };

@@ -1,9 +1,11 @@
 //! `cargo xtask sim [--seed N] [--seeds K] [--first N] [--steps M] [--disk-errors] [--controls]`: runs seeds, shrinks
 //! the first that fails, and prints its last events.
 
-use sim::{CLUSTER_CONTROLS, CONTROLS, Control, Options, STREAMS_CONTROLS, TIER_CONTROLS, caught_by, run, shrink};
 use std::process::ExitCode;
 use std::time::Instant;
+use thalweg_simulator::{
+    CLUSTER_CONTROLS, CONTROLS, Control, Options, STREAMS_CONTROLS, TIER_CONTROLS, caught_by, run, shrink,
+};
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
@@ -109,7 +111,7 @@ fn main() -> ExitCode {
 fn seeds(args: &Args) -> Result<(), String> {
     let began = Instant::now();
     let (mut steps, mut breaches) = (0, 0);
-    let mut seen = sim::Seen::default();
+    let mut seen = thalweg_simulator::Seen::default();
     for seed in args.first..args.first + args.seeds {
         let mut options = match args.nodes {
             _ if args.roles => Options::with_roles(seed, args.steps()),
@@ -146,7 +148,9 @@ fn seeds(args: &Args) -> Result<(), String> {
     println!("{} seeds, {steps} steps, {took:.1} s, {rate:.0} steps/s", args.seeds);
     println!("{seen:?}");
     if args.is_cluster() {
-        sim::BRANCHES.iter().for_each(|branch| println!("{:>9} times {branch:?}", seen.reached.count(*branch)));
+        thalweg_simulator::BRANCHES
+            .iter()
+            .for_each(|branch| println!("{:>9} times {branch:?}", seen.reached.count(*branch)));
     }
     if breaches == 0 { Ok(()) } else { Err(format!("{breaches} of {} seeds have failed", args.seeds)) }
 }

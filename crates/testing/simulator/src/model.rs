@@ -27,9 +27,9 @@ pub(crate) use shares::{Asked, LOCK_MS, Shares};
 pub(crate) use topics::{Change, Topic, Topics};
 
 use crate::world::LEDGER;
-use base::{NodeId, Offset, Uuid};
 use server::{PartitionView, SteppedNode};
 use std::collections::BTreeMap;
+use types::{NodeId, Offset, Uuid};
 
 /// A partition: topic id and index.
 pub(crate) type Key = (Uuid, i32);
@@ -296,7 +296,7 @@ impl Model {
     }
 
     /// Checks what one of several nodes believes of its replicas and of the quorum, after a step.
-    pub(crate) fn look_at_replicas(&mut self, at: usize, views: &[PartitionView], quorum: &quorum::Status) {
+    pub(crate) fn look_at_replicas(&mut self, at: usize, views: &[PartitionView], quorum: &raft_runtime::Status) {
         self.branches.look_at_quorum(at, quorum);
         let found = self.replicas.look_at_quorum(at, quorum);
         self.check(found);
@@ -323,7 +323,7 @@ impl Model {
         &mut self,
         node: NodeId,
         views: &[PartitionView],
-        quorum: quorum::Status,
+        quorum: raft_runtime::Status,
         snapshot_end: Offset,
     ) {
         let has_cut = self.committed.look_at_quorum(node, quorum, snapshot_end);

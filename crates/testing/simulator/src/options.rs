@@ -3,8 +3,8 @@
 
 use crate::clients::{MOVER, SHARERS};
 use crate::controls::Control;
-use base::SeededRng;
 use std::ops::Range;
+use types::SeededRng;
 
 /// How many nodes are brokers alone, have both roles, and are controllers alone. There are five, so that each meets
 /// all that the seed decides by its remainders of 2, 3, 4 and 8.

@@ -5,8 +5,7 @@ use crate::controls::Control;
 use crate::link::Link;
 use crate::machine::Machine;
 use crate::trace::Trace;
-use base::Monotonic;
-use net::{Address, Answered, Gone, Outbound, PeerError, Peers, Watch};
+use network::{Address, Answered, Gone, Outbound, PeerError, Peers, Watch};
 use protocol::ApiKey;
 use protocol::frame;
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
@@ -15,6 +14,7 @@ use server::Lanes;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
+use types::Monotonic;
 
 /// Connections that were given up with frames on their way; more would only make a run slower.
 const LATE_MAX: usize = 16;

@@ -27,14 +27,14 @@ use crate::options::{Options, Subject, generator, numbered};
 use crate::peers::{Alone, Between};
 use crate::routes::Routes;
 use crate::trace::Trace;
-use base::{LeaderEpoch, NodeId, SeededRng};
+use remote_storage::FaultyMemStore;
 use server::TiersOutside;
 use sights::{Sight, Sights};
 use std::collections::BTreeMap;
 use std::panic::AssertUnwindSafe;
 use std::sync::Arc;
 use std::time::Duration;
-use stores::FaultyMemStore;
+use types::{LeaderEpoch, NodeId, SeededRng};
 
 /// Connections that broke with frames on their way; more would only make a run slower.
 const ORPHANS_MAX: usize = 8;
@@ -310,7 +310,7 @@ impl World {
             _ if !is_due => {}
             _ => {
                 self.model.look_at_replicas(at, views, quorum);
-                self.model.look_at_committed(base::NodeId(at as i32 + 1), views, quorum.clone(), *snapshot_end);
+                self.model.look_at_committed(types::NodeId(at as i32 + 1), views, quorum.clone(), *snapshot_end);
                 self.model.look_at_candidate(at, node, views, machine.was_wiped.then_some(machine.directory));
                 self.model.branches.look_at_metadata(at, node.metadata());
             }

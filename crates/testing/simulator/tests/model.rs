@@ -13,13 +13,13 @@ mod log;
 #[path = "../src/model/transcript.rs"]
 mod transcript;
 
-use base::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 use committed::Committed;
 use groups::Groups;
 use jumps::Jumps;
 use log::LogModel;
-use quorum::{ReplicaStatus, Status};
+use raft_runtime::{ReplicaStatus, Status};
 use transcript::{Source, Transcript};
+use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// A topic id and a partition, as the model has it.
 type Key = (Uuid, i32);

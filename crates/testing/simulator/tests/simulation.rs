@@ -1,7 +1,7 @@
 //! A bounded run of the simulator: its own determinism, a few hundred seeds, and a negative control for each safety
 //! measure.
 
-use sim::{
+use thalweg_simulator::{
     BRANCHES, Branch, CLUSTER_CONTROLS, CONTROLS, Control, Options, STREAMS_CONTROLS, Seen, TIER_CONTROLS, caught_by,
     run,
 };

@@ -1,7 +1,7 @@
 //! A clock that only its test moves.
 
-use base::{Clock, Monotonic, Timestamp};
 use std::sync::atomic::{AtomicU64, Ordering};
+use types::{Clock, Monotonic, Timestamp};
 
 /// Where wall time begins: in September 2026.
 const BEGIN_MS: i64 = 1_790_000_000_000;

@@ -1,6 +1,6 @@
-//! The steps of `crates/broker/server/tests/differential`, against a broker as a process. With Kafka in our node's place
-//! nothing may differ from the transcript that is checked in, and with `THALWEG_DIFFERENTIAL_RECORD` set it is written
-//! again.
+//! The steps of `crates/broker/server/tests/differential`, against a broker as a process. With Kafka in our node's
+//! place nothing may differ from the transcript that is checked in, and with `THALWEG_DIFFERENTIAL_RECORD` set it is
+//! written again.
 
 use conformance::fault::Fault;
 use conformance::node::{Kind, Node};
@@ -48,7 +48,7 @@ fn test() -> Command {
     // The test's message stands at the end of its output, and not a backtrace.
     command.current_dir(workspace()).env("RUST_BACKTRACE", "0");
     // The same packages as in `cargo xtask test`: with others, features differ and the server is compiled once more.
-    command.args(["test", "--quiet", "--workspace", "--exclude", "sim", "--exclude", "fuzz"]);
+    command.args(["test", "--quiet", "--workspace", "--exclude", "thalweg-simulator", "--exclude", "fuzz"]);
     command.args(["--test", "differential", "--", "--exact", TEST]);
     command
 }

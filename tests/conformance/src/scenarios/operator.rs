@@ -190,18 +190,18 @@ pub(super) fn advertised_address(scene: &Scene<'_>) -> Result<(), Fault> {
 pub(super) fn log_levels(scene: &Scene<'_>) -> Result<(), Fault> {
     only_thalweg(scene)?;
     let program = program(scene)?;
-    let flags = ["--log-level", "off,server=debug", "--log-format", "json"];
+    let flags = ["--log-level", "off,thalweg_server=debug", "--log-format", "json"];
     let node = Own::start(scene, &program, &scene.path("data"), &flags)?;
     let cli = Cli { program, address: node.address.clone() };
     let get = || cli.text(&["config", "get", "--broker-loggers", "1", "--all", "--output", "json"]);
-    contains(&get()?, &["\"name\":\"root\",\"value\":\"FATAL\"", "\"name\":\"server\",\"value\":\"DEBUG\""])?;
-    cli.text(&["config", "set", "--broker-loggers", "1", "root=info", "server=WARN"])?;
-    contains(&get()?, &["\"name\":\"root\",\"value\":\"INFO\"", "\"name\":\"server\",\"value\":\"WARN\""])?;
+    contains(&get()?, &["\"name\":\"root\",\"value\":\"FATAL\"", "\"name\":\"thalweg_server\",\"value\":\"DEBUG\""])?;
+    cli.text(&["config", "set", "--broker-loggers", "1", "root=info", "thalweg_server=WARN"])?;
+    contains(&get()?, &["\"name\":\"root\",\"value\":\"INFO\"", "\"name\":\"thalweg_server\",\"value\":\"WARN\""])?;
     cli.refused(&["config", "set", "--broker-loggers", "1", "sevrer=INFO"])?;
     let args = ["--bootstrap-server", &node.address, "--entity-type", "broker-loggers", "--entity-name", "1"];
-    let alter = ["--alter", "--delete-config", "server"];
+    let alter = ["--alter", "--delete-config", "thalweg_server"];
     scene.java(|java| java.tool("ConfigCommand", &[&args[..], &alter].concat()))?;
-    contains(&get()?, &["\"name\":\"server\",\"value\":\"INFO\""])?;
+    contains(&get()?, &["\"name\":\"thalweg_server\",\"value\":\"INFO\""])?;
     cli.text(&["topic", "create", "rides"])?;
     node.running.await_line(CLIENT_DEADLINE, |line| (line.starts_with('{') && line.contains("rides")).then_some(()))?;
     node.stop()
@@ -234,7 +234,10 @@ pub(super) fn log_of_changes(scene: &Scene<'_>) -> Result<(), Fault> {
         (&["topic", "create", "rides", "--partitions", "2"][..], "topic rides is made, with 2 partitions"),
         (&["topic", "alter", "rides", "--partitions", "3"], "topic rides has 3 partitions now"),
         (&["config", "set", "--topic", "rides", "retention.ms=1"], "retention.ms of topic rides is set to 1"),
-        (&["config", "set", "--broker-loggers", "1", "net=DEBUG"], "the log level of net is DEBUG now"),
+        (
+            &["config", "set", "--broker-loggers", "1", "thalweg_network=DEBUG"],
+            "the log level of thalweg_network is DEBUG now",
+        ),
         (&["produce", "rides", &line.display().to_string()], "old records are deleted"),
         (&["topic", "delete", "rides"], "topic rides is deleted"),
     ] {

@@ -4,7 +4,7 @@ use super::{Cast, Client, TOPIC, World};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::fault::Fault;
-use history::{Event, Span, Tick};
+use history_checker::{Event, Span, Tick};
 
 /// Partitions that a group commits.
 const PARTITIONS_MAX: i32 = 16;

@@ -6,7 +6,7 @@ use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::fault::{During, Fault, ensure, fail};
 use conformance::process::now;
-use history::{Event, Outcome, Run, Span};
+use history_checker::{Event, Outcome, Run, Span};
 use std::time::Duration;
 
 const PARTITION_BYTES_MAX: i32 = 4 << 20;

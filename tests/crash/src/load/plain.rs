@@ -6,7 +6,7 @@ use crate::wire::batch::{PLAIN, build};
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::fault::Fault;
-use history::{Acks, Event, Outcome, Span, Tick, Value};
+use history_checker::{Acks, Event, Outcome, Span, Tick, Value};
 use std::collections::VecDeque;
 
 /// Requests in flight; with acks=0, requests between two that are answered.

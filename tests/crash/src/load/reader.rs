@@ -5,7 +5,7 @@ use crate::wire::batch;
 use crate::wire::connection::Connection;
 use crate::wire::messages;
 use conformance::fault::{Fault, ensure};
-use history::{Event, Span};
+use history_checker::{Event, Span};
 
 /// How long the broker may hold a fetch back; the gate is looked at between fetches.
 const WAIT_MS: i32 = 100;

@@ -7,7 +7,7 @@ use crate::wire::batch::{Producer, build};
 use crate::wire::connection::{Connection, Request};
 use crate::wire::messages;
 use conformance::fault::{Fault, ensure, fail};
-use history::{Acks, Event, Outcome, Span, Tick, Value};
+use history_checker::{Acks, Event, Outcome, Span, Tick, Value};
 use std::collections::VecDeque;
 
 /// Batches in flight per partition: what the broker remembers of a producer, and Kafka's own limit.

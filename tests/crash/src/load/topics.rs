@@ -4,7 +4,7 @@ use super::{Client, EXTRA, World};
 use crate::wire::connection::{Connection, Request};
 use crate::wire::messages;
 use conformance::fault::Fault;
-use history::{Event, Span, Tick};
+use history_checker::{Event, Span, Tick};
 
 /// Topics that are there at a time.
 const KEPT: u64 = 6;

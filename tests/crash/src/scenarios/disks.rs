@@ -13,7 +13,7 @@ use crate::wire::messages;
 use conformance::fault::{During, Fault, ensure, fail};
 use conformance::process::{CLIENT_DEADLINE, Running, now};
 use conformance::rig::Scene;
-use history::{Event, Outcome, Span, Value, check};
+use history_checker::{Event, Outcome, Span, Value, check};
 use std::path::{Path, PathBuf};
 
 /// Records that are acked before and after the fault.

@@ -11,7 +11,7 @@ use crate::wire::messages;
 use conformance::fault::{During, Fault, ensure};
 use conformance::process::{CLIENT_DEADLINE, run};
 use conformance::rig::Scene;
-use history::{Value, check};
+use history_checker::{Value, check};
 use std::path::PathBuf;
 use std::process::Command;
 

@@ -15,7 +15,7 @@ use conformance::network::Cut;
 use conformance::peers;
 use conformance::process::{CLIENT_DEADLINE, Running, now, run, until};
 use conformance::rig::Scene;
-use history::{Ending, Kind, Transaction, TransactionHistory, Visible, check_transactions};
+use history_checker::{Ending, Kind, Transaction, TransactionHistory, Visible, check_transactions};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::process::Command;

@@ -12,7 +12,7 @@ use conformance::fault::{During, Fault, ensure};
 use conformance::network::Cut;
 use conformance::process::{CLIENT_DEADLINE, now, until};
 use conformance::rig::Scene;
-use history::{Verdict, check_cluster};
+use history_checker::{Verdict, check_cluster};
 use std::cell::RefCell;
 
 /// Blows to one cluster. After more of them its log would only take longer to read.

@@ -10,7 +10,7 @@ use crate::wire::batch::{base_offset, seal, split};
 use crate::wire::connection::Connection;
 use conformance::fault::{During, Fault, ensure, fail};
 use conformance::rig::Scene;
-use history::{Kind, check};
+use history_checker::{Kind, check};
 use std::path::Path;
 
 /// Batches of the log that is tampered with.

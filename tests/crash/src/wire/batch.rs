@@ -4,7 +4,7 @@
 //! partition, then bytes that follow from these. So a value tells its producer, and whether it is as it was written.
 
 use conformance::fault::{Fault, ensure, fail};
-use history::{FOREIGN, Run, Value};
+use history_checker::{FOREIGN, Run, Value};
 
 /// Bytes of a batch before its records.
 pub const OVERHEAD: usize = 61;

@@ -4,9 +4,9 @@
 //! is woken. So a fetch costs as much as has changed, and not as much as the follower copies. Each partition is also
 //! woken in turn by a sweep, because the leader keeps a follower in the ISR only while it sees its fetches.
 
-use base::Monotonic;
 use std::collections::BTreeSet;
 use std::time::Duration;
+use types::Monotonic;
 
 /// Partitions are named by their positions in the session.
 pub(super) struct Awake {

@@ -1,6 +1,6 @@
 use super::{FetchKind, FetchSessions, Fetched, PartitionKey, PartitionRequest, SessionRequest, SessionTopic};
-use base::{ErrorCode, Monotonic, SeededRng, Uuid};
 use std::time::Duration;
+use types::{ErrorCode, Monotonic, SeededRng, Uuid};
 
 fn key(partition: i32) -> PartitionKey {
     (SessionTopic::Id(Uuid(9)), partition)

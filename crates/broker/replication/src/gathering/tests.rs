@@ -1,6 +1,6 @@
 use super::{Gathering, HOLD_MAX};
-use base::{Monotonic, SeededRng};
 use std::time::Duration;
+use types::{Monotonic, SeededRng};
 
 const ROUND_US: u64 = 1_000;
 

@@ -1,7 +1,7 @@
 mod three_logs;
 
 use super::{Decision, Follower, IsrWish, Replica};
-use base::{BrokerEpoch, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset};
+use types::{BrokerEpoch, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset};
 
 const LAG_MAX_MS: i64 = 30_000;
 

@@ -11,8 +11,7 @@ use crate::request::answer::ReplyTo;
 use crate::request::caller::Caller;
 use crate::request::session::Session;
 use authorizer::{Operation, Resource};
-use base::{Monotonic, Refusal};
-use net::{ConnContext, Reply};
+use network::{ConnContext, Reply};
 use protocol::ApiKey;
 use protocol::frame::{self, HeaderError};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
@@ -23,6 +22,7 @@ use protocol::messages::controller_registration_request::ControllerRegistrationR
 use protocol::wire::{Decode, Reader, Request, Response};
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use types::{Monotonic, Refusal};
 
 /// Decodes the body of one API's request, and answers it. There is no connection when another broker has sent the
 /// request on. A request that is not even looked at has its reply as the error.

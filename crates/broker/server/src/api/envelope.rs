@@ -5,8 +5,7 @@ use crate::api::dispatch;
 use crate::broker::Broker;
 use crate::request::answer::{ReplyTo, awaited};
 use crate::request::caller::{Caller, Identity, Principal, Proof};
-use base::{ErrorCode, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::default_principal_data::DefaultPrincipalData;
 use protocol::messages::envelope_request::EnvelopeRequest;
 use protocol::messages::envelope_response::EnvelopeResponse;
@@ -15,6 +14,7 @@ use protocol::{ApiKey, frame};
 use std::borrow::Cow;
 use std::net::IpAddr;
 use std::sync::Arc;
+use types::{ErrorCode, Refusal};
 
 /// The size of a frame, which stands before its header. An envelope holds frames without it.
 const SIZE: usize = 4;

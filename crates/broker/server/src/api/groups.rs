@@ -25,18 +25,18 @@ use crate::coordinators::{Answer, GroupCoordinator};
 use crate::partitions::partition::Partition;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal};
-use group::{Groups, RequestContext};
-use net::Reply;
+use coordinator_core::Effects;
+use group_coordinator::{Groups, RequestContext};
+use network::Reply;
 use protocol::ApiKey;
 use protocol::wire::Response;
-use rsm::Effects;
 use std::collections::BTreeMap;
 use std::pin::Pin;
 use tokio::sync::oneshot::error::TryRecvError;
+use types::{ErrorCode, Refusal};
 
 /// The answer of a shard, or why there is none.
-pub(super) type Outcome = Result<group::Reply, Refusal>;
+pub(super) type Outcome = Result<group_coordinator::Reply, Refusal>;
 
 /// Whether groups of KIP-848 are served: the cluster has finalized them, and the node's file does not leave them out.
 fn consumer_protocol(broker: &Broker) -> Result<(), Refusal> {
@@ -176,7 +176,7 @@ pub(super) fn ask_shards<'a, T: 'static>(
     caller: &Caller,
     ids: impl Iterator<Item = &'a str>,
     decide: impl Fn(&mut Groups, RequestContext<'_>, &[&str], &mut Effects<Groups>),
-    parts: fn(group::Reply) -> Option<Vec<T>>,
+    parts: fn(group_coordinator::Reply) -> Option<Vec<T>>,
     failed: fn(&str, ErrorCode) -> T,
 ) -> Pin<Box<dyn Future<Output = Vec<T>>>> {
     let image = broker.image();

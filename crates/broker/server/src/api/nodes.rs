@@ -2,9 +2,8 @@
 
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use base::{ErrorCode, Refusal};
 use controller::ControllerRequest;
-use net::Reply;
+use network::Reply;
 use protocol::messages::begin_quorum_epoch_request::BeginQuorumEpochRequest;
 use protocol::messages::begin_quorum_epoch_response as begun;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -17,10 +16,11 @@ use protocol::messages::fetch_snapshot_response as snapshot;
 use protocol::messages::vote_request::VoteRequest;
 use protocol::messages::vote_response as voted;
 use protocol::wire::Response;
-use quorum::Decided;
+use raft_runtime::Decided;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
+use types::{ErrorCode, Refusal};
 
 /// The first version of Fetch that names topics by id.
 const IDS_SINCE: i16 = 13;

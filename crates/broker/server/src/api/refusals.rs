@@ -1,7 +1,6 @@
 //! Refusals in which Kafka names each thing that was asked about, beside the error of the whole request. Its tools look
 //! there for the reason.
 
-use base::Refusal;
 use protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use protocol::messages::alter_partition_reassignments_response::{
     AlterPartitionReassignmentsResponse, ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -16,6 +15,7 @@ use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use protocol::messages::elect_leaders_response::ElectLeadersResponse;
 use protocol::wire::Request;
 use std::borrow::Cow;
+use types::Refusal;
 
 pub(super) fn elect_leaders(
     request: &ElectLeadersRequest<'_>,

@@ -5,13 +5,13 @@ use crate::broker::Broker;
 use crate::request::caller::{Principal, Proof};
 use crate::request::session::{LoopShared, Session};
 use crate::request::throttle::Charge;
-use base::Monotonic;
-use net::{ConnContext, Observer, Peer, Reply, SendFile, Service, Warming};
+use network::{ConnContext, Observer, Peer, Reply, SendFile, Service, Warming};
 use protocol::ApiKey;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use telemetry::Metrics;
+use types::Monotonic;
 
 /// One per loop.
 pub(crate) struct NodeService {
@@ -78,7 +78,7 @@ impl Service for NodeService {
         if file.is_in_memory(position, len) { None } else { self.broker.cold_reads.bring(file, position, len) }
     }
 
-    fn aside(&self, send: net::HeldSend) -> Option<tokio::task::JoinHandle<usize>> {
+    fn aside(&self, send: network::HeldSend) -> Option<tokio::task::JoinHandle<usize>> {
         self.broker.tiers.as_ref()?.send_aside(send)
     }
 }

@@ -12,9 +12,9 @@ pub(crate) mod states;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal};
 use metadata::MetadataImage;
-use share::sessions::Place;
+use share_coordinator::sessions::Place;
+use types::{ErrorCode, Refusal};
 
 /// The longest id that a member may have: a UUID's.
 const MEMBER_LEN_MAX: usize = 36;

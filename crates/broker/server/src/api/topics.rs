@@ -11,7 +11,7 @@ pub(crate) mod reassignments;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
-use net::Reply;
+use network::Reply;
 use protocol::wire::{Encode, Response};
 use std::sync::Arc;
 

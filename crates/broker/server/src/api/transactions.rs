@@ -9,9 +9,9 @@ pub(crate) mod write_markers;
 
 use crate::broker::Broker;
 use crate::coordinators::TransactionCoordinator;
-use base::{ErrorCode, ProducerId, Refusal};
-use rsm::{Effects, Now, Ticket};
-use txn::Transactions;
+use coordinator_core::{Effects, Now, Ticket};
+use txn_coordinator::Transactions;
+use types::{ErrorCode, ProducerId, Refusal};
 
 /// The oldest version of each of these requests whose clients know PRODUCER_FENCED; older ones know another error for
 /// it (KIP-588).
@@ -33,7 +33,7 @@ async fn ask(
     broker: &Broker,
     id: &str,
     decide: impl FnOnce(&mut Transactions, Now, Ticket, &mut Effects<Transactions>),
-) -> Result<txn::Reply, Refusal> {
+) -> Result<txn_coordinator::Reply, Refusal> {
     let index = TransactionCoordinator::shard_of(&broker.image(), id)?;
     let gone = |_| Refusal::new(ErrorCode::NotCoordinator, "the coordinator has moved while the request waited");
     broker.transactions.ask(index, decide)?.await.map_err(gone)?
@@ -44,9 +44,9 @@ async fn ask_with_spare(
     broker: &Broker,
     id: &str,
     decide: impl Fn(&mut Transactions, Option<ProducerId>, Now, Ticket, &mut Effects<Transactions>),
-) -> Result<txn::Reply, Refusal> {
+) -> Result<txn_coordinator::Reply, Refusal> {
     let reply = ask(broker, id, |all, now, ticket, effects| decide(all, None, now, ticket, effects)).await?;
-    if !matches!(reply, txn::Reply::NeedsProducerId) {
+    if !matches!(reply, txn_coordinator::Reply::NeedsProducerId) {
         return Ok(reply);
     }
     let spare = match broker.producer_ids.next_cached() {

@@ -7,16 +7,16 @@ use crate::broker::Broker;
 use crate::request::answer::ReplyTo;
 use crate::request::caller::{Caller, Principal, Proof};
 use crate::request::session::Session;
-use base::{ErrorCode, Monotonic};
-use net::{ConnContext, Outgoing, Reply};
+use auth::{Authenticated, Mechanism, Refused, ServerLogin, Step};
+use network::{ConnContext, Outgoing, Reply};
 use protocol::ApiKey;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_authenticate_response::SaslAuthenticateResponse;
 use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
-use security::{Authenticated, Mechanism, Refused, ServerLogin, Step};
 use std::borrow::Cow;
 use std::sync::Arc;
+use types::{ErrorCode, Monotonic};
 
 /// The login of a connection whose listener asks for one.
 #[derive(Debug, Default)]

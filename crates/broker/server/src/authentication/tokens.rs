@@ -1,9 +1,9 @@
 //! The identity provider of a listener: its rules for tokens, and its keys, which are read again when they change.
 
+use auth::{BearerRules, BearerToken, KeySet, Mechanism, login_module};
 use config::NodeConfig;
-use net::{TlsClient, TlsSettings, ask_over_https};
+use network::{TlsClient, TlsSettings, ask_over_https};
 use parking_lot::Mutex;
-use security::{BearerRules, BearerToken, KeySet, Mechanism, login_module};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};

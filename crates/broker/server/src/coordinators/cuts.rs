@@ -3,11 +3,11 @@
 
 use super::{Answer, Hosted};
 use crate::broker::Broker;
-use base::{Monotonic, Offset};
 use parking_lot::Mutex;
-use share::ShareStates;
-use share::coordinator::Reply;
+use share_coordinator::ShareStates;
+use share_coordinator::coordinator::Reply;
 use tokio::sync::oneshot::error::TryRecvError;
+use types::{Monotonic, Offset};
 
 /// Between two looks at the length of the logs (`share.coordinator.state.topic.prune.interval.ms` in Kafka).
 const LOOK_EVERY_MS: i64 = 5 * 60 * 1000;

@@ -1,9 +1,9 @@
 //! When the coordinator's thread has to do something.
 
-use base::{Clock, Monotonic};
 use parking_lot::{Condvar, Mutex};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
+use types::{Clock, Monotonic};
 
 /// Looks at least this often, so that a clock that jumps does no harm.
 const AT_LEAST: Duration = Duration::from_secs(1);

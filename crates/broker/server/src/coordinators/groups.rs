@@ -1,15 +1,15 @@
-//! The group coordinator: [`group::Groups`] on `__consumer_offsets`.
+//! The group coordinator: [`group_coordinator::Groups`] on `__consumer_offsets`.
 
 use super::{Coordinator, Driver, Hosted};
-use base::{Clock, SeededRng, Uuid};
 use config::NodeConfig;
-use group::settings::{Bounded, ConsumerSettings, MigrationPolicy, ShareSettings, StreamsSettings};
-use group::{Census, Groups, Record, Settings};
+use coordinator_core::{Effects, Now};
+use group_coordinator::settings::{Bounded, ConsumerSettings, MigrationPolicy, ShareSettings, StreamsSettings};
+use group_coordinator::{Census, Groups, Record, Settings};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
-use rsm::{Effects, Now};
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
+use types::{Clock, SeededRng, Uuid};
 
 use crate::partitions::Partitions;
 
@@ -24,7 +24,7 @@ impl Hosted for Groups {
         match Record::decode(key, value) {
             Ok(record) => Ok(Some(record)),
             // Of a later version of Kafka.
-            Err(group::record::RecordError::OtherKind(_)) => Ok(None),
+            Err(group_coordinator::record::RecordError::OtherKind(_)) => Ok(None),
             Err(error) => Err(error.to_string()),
         }
     }

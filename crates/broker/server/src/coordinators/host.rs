@@ -2,16 +2,16 @@
 
 use super::{Answer, Hosted, Outbox, load};
 use crate::partitions::partition::{Observer, Partition, Signal, end_batch};
-use base::{Clock, ErrorCode, LeaderEpoch, Monotonic, Offset, Refusal, Uuid};
+use coordinator_core::{BatchKind, Effects, Machine, Now, Shard, StagedBatch, Ticket};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
 use record::{BatchBuilder, BatchOptions, NewRecord};
-use rsm::{BatchKind, Effects, Machine, Now, Shard, StagedBatch, Ticket};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use telemetry::Metrics;
 use tokio::sync::oneshot;
+use types::{Clock, ErrorCode, LeaderEpoch, Monotonic, Offset, Refusal, Uuid};
 
 /// A request that waits for its reply.
 struct Asker<M: Machine> {

@@ -2,11 +2,11 @@
 
 use super::Hosted;
 use crate::partitions::partition::Partition;
-use base::Offset;
+use coordinator_core::{Origin, Outcome, Shard};
 use record::control::{ControlType, EndTxnMarker};
 use record::{BatchView, Batches, Scratch};
-use rsm::{Origin, Outcome, Shard};
 use std::ops::ControlFlow;
+use types::Offset;
 
 /// Bytes of the log that are read at a time.
 const READ_BYTES: usize = 1 << 20;

@@ -7,23 +7,23 @@
 use super::Errand;
 use crate::broker::Broker;
 use crate::partitions::partition::{CommitGroup, Partition, Signal};
-use base::{Awaited, ErrorCode, NodeId, Refusal};
-use group::Groups;
-use net::{Address, Outbound};
+use coordinator_core::{Outcome, Transaction, TransactionEnd};
+use group_coordinator::Groups;
+use network::{Address, Outbound};
 use parking_lot::Mutex;
 use protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
 use protocol::messages::write_txn_markers_response::WriteTxnMarkersResponse;
 use protocol::wire::{Decode, Reader};
-use rsm::{Outcome, Transaction, TransactionEnd};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 use tokio::sync::oneshot::error::TryRecvError;
-use txn::{Partitions, TransactionalId, Transactions};
+use txn_coordinator::{Partitions, TransactionalId, Transactions};
+use types::{Awaited, ErrorCode, NodeId, Refusal};
 
 /// The version in which another node is asked: the first that says which transaction.version a marker is of (KIP-1228).
 const WRITE_MARKERS_VERSION: i16 = 2;
@@ -110,7 +110,7 @@ fn write(broker: &Broker, marker: &Marker, signal: &Arc<Signal>) -> Result<Optio
         |partition| partition.needs_marker(*end, *raised),
         |groups, _, ticket, effects, is_needed| match is_needed {
             true => groups.write_marker(ticket, *end, effects),
-            false => effects.reply(ticket, Ok(group::Reply::Done)),
+            false => effects.reply(ticket, Ok(group_coordinator::Reply::Done)),
         },
         Some(Arc::clone(signal)),
     );

@@ -1,9 +1,9 @@
 //! The errands that shards have left with their committed decisions, until the coordinators' thread does them.
 
 use super::{Driver, Hosted};
-use base::LeaderEpoch;
 use parking_lot::Mutex;
 use std::sync::Arc;
+use types::LeaderEpoch;
 
 /// An errand and the shard that it is of.
 pub(crate) struct Errand<M: Hosted> {

@@ -1,9 +1,9 @@
 //! The block of producer ids that this broker may give out, allocated by the controller (KIP-730). Ids of a lost block
 //! are never reused; a restart merely skips them.
 
-use base::ProducerId;
 use parking_lot::Mutex;
 use std::ops::Range;
+use types::ProducerId;
 
 /// The unused rest of the current block.
 #[derive(Debug, Default)]

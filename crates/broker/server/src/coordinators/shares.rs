@@ -1,15 +1,15 @@
-//! The share coordinator: [`share::ShareStates`] on `__share_group_state`.
+//! The share coordinator: [`share_coordinator::ShareStates`] on `__share_group_state`.
 
 use super::{Coordinator, Driver, Hosted};
 use crate::partitions::Partitions;
-use base::{Clock, Uuid};
 use config::NodeConfig;
+use coordinator_core::{Effects, Now};
 use metadata::MetadataImage;
-use rsm::{Effects, Now};
-use share::coordinator::Settings;
-use share::{Record, ShareStates};
+use share_coordinator::coordinator::Settings;
+use share_coordinator::{Record, ShareStates};
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
+use types::{Clock, Uuid};
 
 impl Hosted for ShareStates {
     const TOPIC: &'static str = "__share_group_state";

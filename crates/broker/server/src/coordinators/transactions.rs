@@ -1,15 +1,15 @@
-//! The transaction coordinator: [`txn::Transactions`] on `__transaction_state`.
+//! The transaction coordinator: [`txn_coordinator::Transactions`] on `__transaction_state`.
 
 use super::{Coordinator, Driver, Hosted};
 use crate::partitions::Partitions;
-use base::{Clock, Uuid};
 use config::NodeConfig;
+use coordinator_core::{Effects, Now};
 use metadata::{MetadataImage, TRANSACTION_VERSION};
-use rsm::{Effects, Now};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
-use txn::{Record, Settings, State, Transactions};
+use txn_coordinator::{Record, Settings, State, Transactions};
+use types::{Clock, Uuid};
 
 impl Hosted for Transactions {
     const TOPIC: &'static str = "__transaction_state";

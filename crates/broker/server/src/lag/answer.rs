@@ -5,8 +5,8 @@ use crate::broker::Broker;
 use crate::coordinators::GroupCoordinator;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use lag::report::{self, Place};
-use lag::{Chunk, Trend};
+use consumer_lag::report::{self, Place};
+use consumer_lag::{Chunk, Trend};
 use protocol::extension::GROUP_LAG;
 use protocol::wire::UnknownTags;
 use serde_json::{Value, json};
@@ -88,7 +88,7 @@ async fn describe(broker: &Arc<Broker>, caller: &Caller, group: &str, options: &
     let mut history = Vec::new();
     if options.since_ms > 0 {
         chunks.extend(written(broker, group).await);
-        history = lag::history::series(&chunks, now.0, options.since_ms, options.topic.as_deref());
+        history = consumer_lag::history::series(&chunks, now.0, options.since_ms, options.topic.as_deref());
         history.retain(|series| may_know(&series.topic));
     }
     let trend = if hidden == 0 { trend } else { Trend::of(std::iter::empty()) };

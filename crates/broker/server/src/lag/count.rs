@@ -6,23 +6,23 @@ use crate::coordinators::GroupCoordinator;
 use crate::replicas::address_of;
 use crate::request::pace::Pace;
 use crate::shares::persister;
-use base::{NodeId, Uuid};
-use group::Reading;
-use group::journal::Owners;
-use lag::question::OFFSETS_MAX;
-use lag::{Answer, Count, Log, Question};
-use net::{Outbound, ResponseBody};
+use consumer_lag::question::OFFSETS_MAX;
+use consumer_lag::{Answer, Count, Log, Question};
+use group_coordinator::Reading;
+use group_coordinator::journal::Owners;
+use network::{Outbound, ResponseBody};
 use protocol::extension::GROUP_LAG;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::list_offsets_response::ListOffsetsResponse;
 use protocol::wire::{Decode, Reader, UnknownTags};
-use share::Key;
-use share::coordinator::Reply as Said;
+use share_coordinator::Key;
+use share_coordinator::coordinator::Reply as Said;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use types::{NodeId, Uuid};
 
 /// Prometheus waits for 10 s by default.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -117,7 +117,7 @@ pub(crate) async fn count(broker: &Arc<Broker>, places: &mut [Place], is_exact: 
 impl Place {
     fn take(&mut self, answer: &Answer, at: usize) {
         self.log = Some(answer.log);
-        self.count = lag::count(self.committed, &answer.log, answer.readable.get(at), self.done);
+        self.count = consumer_lag::count(self.committed, &answer.log, answer.readable.get(at), self.done);
     }
 }
 
@@ -171,7 +171,7 @@ async fn ask_leaders(broker: &Broker, mut elsewhere: BTreeMap<NodeId, Vec<&mut P
     }
 }
 
-type Answering = oneshot::Receiver<Result<ResponseBody, net::PeerError>>;
+type Answering = oneshot::Receiver<Result<ResponseBody, network::PeerError>>;
 
 /// Sends the question; `None` when the leader's address is not known.
 fn send(broker: &Broker, leader: NodeId, asked: &Asked<'_>, is_exact: bool) -> Option<Answering> {

@@ -1,9 +1,9 @@
 //! Counts the records that groups have left in a partition that this node leads.
 
 use crate::partitions::partition::{Isolation, Partition, ReadRequest};
-use base::{LeaderEpoch, Offset, Refusal};
-use lag::{Answer, Question, Readable, Walk};
+use consumer_lag::{Answer, Question, Readable, Walk};
 use std::sync::Arc;
+use types::{LeaderEpoch, Offset, Refusal};
 
 /// How much of a log is looked at for one group.
 #[derive(Clone, Copy, Debug)]
@@ -35,7 +35,7 @@ pub(crate) fn answer(partition: &Arc<Partition>, question: &Question) -> Result<
     let log = partition.readable_range()?;
     let effort = if question.is_exact { EXACT } else { QUICK };
     let readable = question.offsets.iter().map(|offset| {
-        let from = lag::count::begin(Some(*offset), &log);
+        let from = consumer_lag::count::begin(Some(*offset), &log);
         if from >= log.stable_end { Readable::default() } else { look(partition, from, log.stable_end, effort) }
     });
     Ok(Answer { log, readable: readable.collect() })

@@ -6,9 +6,8 @@ use crate::broker::Broker;
 use crate::coordinators::Hosted;
 use crate::replicas::address_of;
 use crate::request::pace::Pace;
-use base::{ErrorCode, NodeId, Offset};
-use group::Groups;
-use lag::Record;
+use consumer_lag::Record;
+use group_coordinator::Groups;
 use metadata::MetadataImage;
 use protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -20,6 +19,7 @@ use record::{BatchBuilder, BatchOptions, Batches, Codec, Compression, NewRecord,
 use std::borrow::Cow;
 use std::ops::ControlFlow;
 use std::time::Duration;
+use types::{ErrorCode, NodeId, Offset};
 
 /// Its name.
 pub(crate) const TOPIC: &str = "__thalweg_group_lag";
@@ -83,7 +83,7 @@ pub(super) async fn create(broker: &Broker) -> Result<(), String> {
 
 /// The leader of a partition; `None` where there is no such partition.
 fn leader(broker: &Broker, index: i32) -> Option<NodeId> {
-    broker.leader_of(base::Uuid::ZERO, TOPIC, index).map(|(leader, _)| leader)
+    broker.leader_of(types::Uuid::ZERO, TOPIC, index).map(|(leader, _)| leader)
 }
 
 /// Writes records to a partition.

@@ -6,15 +6,15 @@
 use super::count::{self, Place};
 use super::log;
 use crate::broker::Broker;
-use base::Timestamp;
-use group::Reading;
-use lag::history::{MINUTE_MS, forget};
-use lag::{Chunk, Count, GroupHistory, Record};
+use consumer_lag::history::{MINUTE_MS, forget};
+use consumer_lag::{Chunk, Count, GroupHistory, Record};
+use group_coordinator::Reading;
 use parking_lot::Mutex;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use types::Timestamp;
 
 /// How often the sampler looks whose turn it is.
 const LOOK: Duration = Duration::from_secs(1);

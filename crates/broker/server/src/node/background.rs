@@ -6,12 +6,12 @@ use super::flush::checkpoint;
 use super::interval::Interval;
 use super::stage;
 use crate::broker::Broker;
-use base::{Monotonic, Timestamp};
-use disks::LogDirHandle;
-use quorum::SnapshotPolicy;
+use log_dirs::LogDirHandle;
+use partition_log::checkpoint_name;
+use raft_runtime::SnapshotPolicy;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use storage::checkpoint_name;
+use types::{Monotonic, Timestamp};
 
 /// How long bytes stay in a write-ahead file at most: what a start after a crash reads again.
 const RETIRE_INTERVAL_MS: i64 = 5_000;

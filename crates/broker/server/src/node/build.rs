@@ -24,27 +24,27 @@ use crate::request::living::Living;
 use crate::request::pushed::Pushed;
 use crate::shares::Shares;
 use crate::tiers::Tiers;
-use base::{BrokerEpoch, Clock, NodeId, SeededRng, Uuid};
 use config::{Endpoint, Listener, NodeConfig};
 use controller::{Controller, Settings, TokenRules};
-use disks::ColdReads;
-use disks::LogDirHandle;
-use disks::RecoveryProgress;
-use net::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeers};
+use log_dirs::ColdReads;
+use log_dirs::LogDirHandle;
+use log_dirs::RecoveryProgress;
+use network::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeers};
 use parking_lot::Mutex;
+use partition_log::{Committed, DiskError, SyncTicket};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_registration_request::{self as registration, BrokerRegistrationRequest};
 use protocol::messages::controller_registration_request::{self, ControllerRegistrationRequest};
-use quorum::{ControllerLink, MetadataQuorum, Surroundings, Ways};
+use raft_runtime::{ControllerLink, MetadataQuorum, Surroundings, Ways};
 use replication::FetchSessions;
 use std::borrow::Cow;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
-use storage::{Committed, DiskError, SyncTicket};
 use subscriber::{Policies, subscriber};
 use telemetry::Metrics;
+use types::{BrokerEpoch, Clock, NodeId, SeededRng, Uuid};
 
 /// Makes one round of a log dir's committer durable.
 pub(crate) fn sync_round(
@@ -55,8 +55,12 @@ pub(crate) fn sync_round(
 ) -> Result<(), DiskError> {
     let started = clock.monotonic();
     handle.write_ahead.on_round(started);
-    let synced =
-        storage::commit(handle.dir.disk().as_ref(), handle.dir.path(), Some(handle.write_ahead.as_ref()), tickets);
+    let synced = partition_log::commit(
+        handle.dir.disk().as_ref(),
+        handle.dir.path(),
+        Some(handle.write_ahead.as_ref()),
+        tickets,
+    );
     metrics.commits.add(1);
     metrics.commit_seconds.observe(clock.monotonic().since(started));
     if synced? == Committed::WriteAhead && handle.write_ahead.is_filling() {
@@ -73,7 +77,7 @@ pub(super) struct Built {
     pub(super) broker: Arc<Broker>,
     pub(super) addresses: Addresses,
     /// Bound but not listening yet, in the order of the addresses; none where the node's owner hands it its frames.
-    pub(super) sockets: Vec<net::Listener>,
+    pub(super) sockets: Vec<network::Listener>,
     pub(super) registration: Registration,
     /// Whether other nodes may be in the quorum: then the broker is neither registered nor does it serve yet.
     pub(super) is_cluster: bool,
@@ -204,9 +208,9 @@ fn load_metadata(
     progress: &RecoveryProgress,
     dirs: &Dirs,
     rng: &mut SeededRng,
-) -> Result<quorum::Loaded, StartError> {
+) -> Result<raft_runtime::Loaded, StartError> {
     let controller = controller(config, &dirs.cluster_id, rng);
-    let loaded = quorum::load(&environment.disk, config, &dirs.metadata, controller, progress)?;
+    let loaded = raft_runtime::load(&environment.disk, config, &dirs.metadata, controller, progress)?;
     loaded.check_fit(config).map_err(StartError::Configuration)?;
     Ok(loaded)
 }
@@ -318,7 +322,7 @@ fn group_protocols(config: &NodeConfig) -> GroupProtocols {
 
 fn controller(config: &NodeConfig, cluster_id: &str, rng: &mut SeededRng) -> Controller {
     let settings = Settings {
-        node_id: base::NodeId(config.node_id),
+        node_id: types::NodeId(config.node_id),
         cluster_id: cluster_id.to_owned(),
         num_partitions: config.num_partitions,
         default_replication_factor: config.default_replication_factor,
@@ -385,11 +389,11 @@ fn bind(
     metrics: &Arc<Metrics>,
     quotas: &Arc<ConnectionQuotas>,
     request_memory: &Arc<RequestMemory>,
-) -> Result<(Addresses, Vec<net::Listener>), StartError> {
+) -> Result<(Addresses, Vec<network::Listener>), StartError> {
     let idle_ms = config.number("connections.max.idle.ms");
     let (mut addresses, mut sockets) = (Vec::new(), Vec::new());
     // Answers on their way out may take as much as requests on their way in.
-    let reply_memory = net::ReplyMemory::new(config.request_memory_bytes);
+    let reply_memory = network::ReplyMemory::new(config.request_memory_bytes);
     for listener in &config.listeners {
         let mut options = ListenerOptions::new(&listener.name, Arc::clone(quotas));
         options.tls = authentication.tls(&listener.name);
@@ -415,13 +419,13 @@ fn open(
     bind: &Endpoint,
     network: Network,
     options: ListenerOptions,
-) -> std::io::Result<(Option<net::Listener>, SocketAddr)> {
+) -> std::io::Result<(Option<network::Listener>, SocketAddr)> {
     let all = bind.host.is_empty();
     let opened = match network {
         Network::Frames if all => return Ok((None, (Ipv4Addr::UNSPECIFIED, bind.port).into())),
         Network::Frames => return Ok((None, resolve(bind)?)),
-        Network::Sockets if all => net::Listener::reserve_all(bind.port, options)?,
-        Network::Sockets => net::Listener::reserve(resolve(bind)?, options)?,
+        Network::Sockets if all => network::Listener::reserve_all(bind.port, options)?,
+        Network::Sockets => network::Listener::reserve(resolve(bind)?, options)?,
     };
     let local = opened.local_addr()?;
     Ok((Some(opened), local))

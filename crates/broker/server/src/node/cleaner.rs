@@ -7,10 +7,10 @@ use crate::broker::Broker;
 use crate::node::flush::checkpoint;
 use crate::partitions::partition::Partition;
 use pace::Paced;
+use partition_log::{CleanLimits, Cleaning, CleaningPlan, CleaningTally, Dirt, Pace, ReadError, checkpoint_name};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{CleanLimits, Cleaning, CleaningPlan, CleaningTally, Dirt, Pace, ReadError, checkpoint_name};
 
 /// The thread that a cleaner runs on.
 #[derive(Clone, Copy)]
@@ -125,8 +125,8 @@ fn map_bytes_max(broker: &Broker) -> usize {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use partition_log::DiskError;
     use std::path::Path;
-    use storage::DiskError;
 
     #[test]
     fn r25_a_fault_of_the_disk_is_not_taken_for_a_file_that_went() {

@@ -3,14 +3,14 @@
 use super::{StartError, without_logs};
 use crate::node::environment::Environment;
 use crate::partitions::{Folders, Found, Left};
-use base::{BrokerEpoch, Offset, SeededRng, TopicPartition, Uuid};
 use config::NodeConfig;
-use disks::LogDirHandle;
-use quorum::{METADATA_DIR, METADATA_TOPIC};
+use log_dirs::LogDirHandle;
+use partition_log::{DiskError, LogDir, LogDirState, LogError, OffsetCheckpoint, PartitionDir, WriteAhead};
+use raft_runtime::{METADATA_DIR, METADATA_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use storage::{DiskError, LogDir, LogDirState, LogError, OffsetCheckpoint, PartitionDir, WriteAhead};
+use types::{BrokerEpoch, Offset, SeededRng, TopicPartition, Uuid};
 
 /// Lines about segments of one dir that something could not be put back to.
 const PASSED_BY_LINES_MAX: usize = 10;
@@ -20,7 +20,7 @@ pub(super) struct Dirs {
     pub(super) handles: Arc<Vec<LogDirHandle>>,
     pub(super) found: Folders,
     pub(super) cluster_id: String,
-    pub(super) metadata: quorum::Found,
+    pub(super) metadata: raft_runtime::Found,
     /// The epoch with which the broker stopped cleanly, as all of its log dirs say; -1 for none.
     pub(super) last_epoch: BrokerEpoch,
 }
@@ -47,7 +47,7 @@ impl Dirs {
         let mut dirs = Dirs {
             handles: Arc::new(Vec::new()),
             found: Folders::default(),
-            metadata: quorum::Found { cluster_id: cluster_id.clone(), directory_id, recovery_point, clean },
+            metadata: raft_runtime::Found { cluster_id: cluster_id.clone(), directory_id, recovery_point, clean },
             last_epoch,
             cluster_id,
         };
@@ -177,11 +177,11 @@ fn refuse_copies<'d>(dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>) -> R
         for dir in dirs {
             let path = dir.path().join(tp.to_string());
             // Both have all records: a crash came while the partition moved from one to the other.
-            if storage::is_moved(dir.disk().as_ref(), &path).unwrap_or(false) {
+            if partition_log::is_moved(dir.disk().as_ref(), &path).unwrap_or(false) {
                 continue;
             }
             // A folder that cannot be read is reported when its log is opened.
-            let Ok(id) = storage::topic_id(dir.disk().as_ref(), &path) else { continue };
+            let Ok(id) = partition_log::topic_id(dir.disk().as_ref(), &path) else { continue };
             if let Some(other) = seen.insert(id, path.clone()) {
                 let why = format!(
                     "partition {tp} has two folders, {} and {}: move the one that is not to be used out of its log dir, and start \
@@ -257,7 +257,7 @@ fn take_back(dir: &LogDir, clean: bool) -> Result<(), LogError> {
         }
         return Ok(());
     }
-    let storage::Replayed { blocks, bytes, segments, passed_by } = dir.recover()?;
+    let partition_log::Replayed { blocks, bytes, segments, passed_by } = dir.recover()?;
     if blocks > 0 {
         tracing::info!(dir = %shown, blocks, bytes, segments, "put back what was durable in the write-ahead file only");
     }
@@ -265,7 +265,7 @@ fn take_back(dir: &LogDir, clean: bool) -> Result<(), LogError> {
         tracing::error!(dir = %shown, %why, "records of the write-ahead file were not put back: another program went on with the log without them");
     }
     if !passed_by.is_empty() {
-        let file = dir.path().join(storage::PASSED_BY_FILE);
+        let file = dir.path().join(partition_log::PASSED_BY_FILE);
         tracing::error!(segments = passed_by.len(), file = %file.display(), "the write-ahead file is kept: it holds records that were confirmed");
     }
     Ok(())

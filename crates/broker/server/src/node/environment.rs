@@ -1,13 +1,13 @@
 //! The outside world that a node is handed instead of reaching for it: the clock, the disk, the network, threads for
 //! its start, and a source of seeds.
 
-use base::{Clock, Monotonic, Timestamp};
-use net::Peers;
+use network::Peers;
+use partition_log::{BoundedDisk, Disk, RealDisk};
+use remote_storage::ObjectStore;
 use std::fmt::Debug;
 use std::sync::Arc;
 use std::time::{Instant, SystemTime, UNIX_EPOCH};
-use storage::{BoundedDisk, Disk, RealDisk};
-use stores::ObjectStore;
+use types::{Clock, Monotonic, Timestamp};
 
 /// The outside of a node.
 #[derive(Clone, Debug)]
@@ -49,7 +49,7 @@ pub struct TiersOutside {
 #[derive(Clone, Copy, Debug, Default)]
 pub struct LeftOut {
     /// Of its logs.
-    pub logs: storage::LeftOut,
+    pub logs: partition_log::LeftOut,
     /// Of its replicas.
     pub replicas: replication::LeftOut,
     /// A replica whose log dir is gone is not made anew while the partition counts on it (R47).
@@ -160,13 +160,13 @@ impl Environment {
         let seed = now ^ (u64::from(std::process::id()) << 32) ^ clock.nanos_of_start;
         Self {
             clock: Arc::new(clock),
-            disk: Arc::new(BoundedDisk::new(Arc::new(RealDisk::new()), storage::segments_open_max())),
+            disk: Arc::new(BoundedDisk::new(Arc::new(RealDisk::new()), partition_log::segments_open_max())),
             network: Network::Sockets,
             lanes: None,
             tiers: None,
             workers: Arc::new(Threads),
             seed,
-            write_ahead_bytes: storage::AREA_BYTES,
+            write_ahead_bytes: partition_log::AREA_BYTES,
             left_out: LeftOut::default(),
             release_memory: |_| {},
         }

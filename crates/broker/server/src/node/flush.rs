@@ -4,13 +4,13 @@
 
 use crate::broker::Broker;
 use crate::partitions::partition::Partition;
-use base::{Offset, TopicPartition};
-use disks::LogDirHandle;
-use disks::Wanted;
-use quorum::METADATA_TOPIC;
+use log_dirs::LogDirHandle;
+use log_dirs::Wanted;
+use partition_log::{DiskError, OffsetCheckpoint, checkpoint_name};
+use raft_runtime::METADATA_TOPIC;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use storage::{DiskError, OffsetCheckpoint, checkpoint_name};
+use types::{Offset, TopicPartition};
 
 /// Does what is wanted of the log dir at `at`, which fails with what of it fails; whether it was done.
 pub(crate) fn carry_out(broker: &Broker, at: usize, wanted: Wanted) -> bool {
@@ -70,10 +70,10 @@ fn flush_group(broker: &Broker, at: usize, group: &[Arc<Partition>], closes: boo
             tickets.push(ticket);
         }
     }
-    storage::flush_files(disk, root, &tickets)?;
+    partition_log::flush_files(disk, root, &tickets)?;
     let flushed = partitions.iter().zip(&tickets);
     flushed.clone().try_for_each(|(partition, ticket)| partition.name_flushed(ticket))?;
-    storage::flush_names(disk, root, &tickets)?;
+    partition_log::flush_names(disk, root, &tickets)?;
     // A round beside this may have met an error first, which these syncs were then not told of.
     handle.write_ahead.settle()?;
     flushed.clone().try_for_each(|(partition, ticket)| partition.on_flushed(ticket))

@@ -10,12 +10,12 @@ use super::lifecycle::{Lifecycle, Registration};
 use super::pending_listeners::PendingListeners;
 use super::watches::Watches;
 use crate::broker::Broker;
-use base::{ErrorCode, Monotonic, Refusal, Timestamp};
 use controller::{Controller, VersionedRecord};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
+use types::{ErrorCode, Monotonic, Refusal, Timestamp};
 
 /// How often the controller checks for leaderless partitions whose topic now allows unclean elections, ms.
 const UNCLEAN_ELECTION_INTERVAL_MS: i64 = 2_000;

@@ -1,6 +1,6 @@
 //! A timer for periodic work that is driven by ticks.
 
-use base::Monotonic;
+use types::Monotonic;
 
 /// Work that is due once per interval. An interval of 0 or less disables it.
 pub(super) struct Interval {

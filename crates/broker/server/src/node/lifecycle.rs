@@ -9,7 +9,6 @@ mod patience;
 use crate::broker::Broker;
 use crate::node::errands::Errands;
 use crate::node::pending_listeners::PendingListeners;
-use base::{ErrorCode, Monotonic, Refusal, Uuid};
 use listing::{Listing, register_controller};
 use metadata::BrokerRegistration;
 use patience::{Patience, Verdict};
@@ -22,6 +21,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 use tokio::sync::oneshot;
+use types::{ErrorCode, Monotonic, Refusal, Uuid};
 
 /// The version of BrokerRegistration with the epoch of the last clean stop.
 pub(super) const REGISTRATION_VERSION: i16 = 4;

@@ -6,7 +6,7 @@
 
 use super::scrape;
 use crate::broker::Broker;
-use disks::RecoveryProgress;
+use log_dirs::RecoveryProgress;
 use std::collections::VecDeque;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;

@@ -8,7 +8,7 @@
 //! 2. They accept once the broker is unfenced.
 
 use super::StartError;
-use net::{Listener, Opener};
+use network::{Listener, Opener};
 use tokio::sync::watch;
 
 /// The listeners that are not open yet.

@@ -5,11 +5,11 @@ mod groups;
 mod process;
 
 use crate::broker::Broker;
-use base::NodeId;
 use metadata::MetadataImage;
 use std::fmt::Display;
 use std::sync::Arc;
 use telemetry::{Counter, Exposition, Gauge, Metrics, TopicTraffic};
+use types::NodeId;
 
 /// Metrics as text.
 pub(crate) fn render(metrics: &Metrics) -> String {

@@ -3,7 +3,7 @@
 
 use super::Node;
 use crate::broker::Broker;
-use disks::LogDirHandle;
+use log_dirs::LogDirHandle;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::Path;

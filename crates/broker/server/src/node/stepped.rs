@@ -20,13 +20,13 @@ use crate::partitions::partition::PartitionView;
 use crate::replicas::{Replicas, Syncs};
 use crate::request::session::Session;
 use crate::tiers::{self, OwnCluster};
-use base::{Monotonic, Uuid};
 use config::NodeConfig;
-use disks::LogDirHandle;
-use disks::RecoveryProgress;
-use disks::Round;
+use log_dirs::LogDirHandle;
+use log_dirs::RecoveryProgress;
+use log_dirs::Round;
 use metadata::MetadataImage;
-use net::{ClientSoftware, ConnContext, Mute, Peer, Reply, SendFile, Service, Warming};
+use network::{ClientSoftware, ConnContext, Mute, Peer, Reply, SendFile, Service, Warming};
+use partition_log::SyncTicket;
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -34,8 +34,8 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::task::{Context, Poll, Wake, Waker};
-use storage::SyncTicket;
 use tokio::task::LocalSet;
+use types::{Monotonic, Uuid};
 
 /// A node whose owner runs it.
 pub struct SteppedNode {
@@ -165,7 +165,7 @@ impl SteppedNode {
 
     /// The state of the metadata quorum, as this node knows it.
     #[must_use]
-    pub fn quorum(&self) -> quorum::Status {
+    pub fn quorum(&self) -> raft_runtime::Status {
         self.broker.quorum.status()
     }
 
@@ -181,8 +181,8 @@ impl SteppedNode {
     pub fn coordinated_in(&self, is_transactional: bool, key: &str) -> Option<(Uuid, i32)> {
         let image = self.broker.image();
         let (topic, shard) = match is_transactional {
-            true => (txn::Transactions::TOPIC, TransactionCoordinator::shard_of(&image, key)),
-            false => (group::Groups::TOPIC, GroupCoordinator::shard_of(&image, key)),
+            true => (txn_coordinator::Transactions::TOPIC, TransactionCoordinator::shard_of(&image, key)),
+            false => (group_coordinator::Groups::TOPIC, GroupCoordinator::shard_of(&image, key)),
         };
         Some((image.topics().by_name(topic)?.id(), shard.ok()?))
     }
@@ -309,7 +309,7 @@ impl SteppedNode {
 
     /// The copies in tiered storage that this node knows of.
     #[must_use]
-    pub fn tiered(&self) -> Vec<(::tiers::Place, ::tiers::RemoteSegment)> {
+    pub fn tiered(&self) -> Vec<(remote_log::Place, remote_log::RemoteSegment)> {
         self.broker.tiers.as_ref().map(|tiers| tiers.copies_known()).unwrap_or_default()
     }
 

@@ -12,14 +12,14 @@ use crate::broker::Broker;
 use crate::coordinators::Hosted;
 use crate::replicas::{Replicas, Syncs};
 use crate::{coordinators, lag, tiers};
-use group::Groups;
-use net::{ConnectionLoop, Shutdown, ShutdownTrigger};
+use group_coordinator::Groups;
+use network::{ConnectionLoop, Shutdown, ShutdownTrigger};
+use partition_log::SyncTicket;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::thread::JoinHandle;
 use std::time::Duration;
-use storage::SyncTicket;
 use tokio::sync::{oneshot, watch};
 
 /// Threads that bring cold ranges into memory. More would only make a disk seek more.
@@ -38,7 +38,7 @@ impl Node {
     ///
     /// Controller listeners get a loop of their own: the loops for clients write to the data disks, and heartbeats and
     /// votes must not wait for that.
-    pub(super) fn serve(&mut self, sockets: Vec<net::Listener>) -> Result<PendingListeners, StartError> {
+    pub(super) fn serve(&mut self, sockets: Vec<network::Listener>) -> Result<PendingListeners, StartError> {
         let config = Arc::clone(&self.broker.config);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let client_loops = if config.threads == 0 { cores } else { config.threads };
@@ -59,7 +59,7 @@ impl Node {
         &mut self,
         name: &'static str,
         count: usize,
-        sockets: Vec<(&config::Listener, net::Listener)>,
+        sockets: Vec<(&config::Listener, network::Listener)>,
         shutdown: &Shutdown,
     ) -> Result<PendingListeners, StartError> {
         let (mut pending, mut acceptors) = (PendingListeners::default(), Vec::new());
@@ -350,7 +350,7 @@ impl Node {
 fn run_loop(
     broker: &Arc<Broker>,
     shares: Vec<ConnectionLoop>,
-    acceptors: Vec<(net::Acceptor, watch::Receiver<bool>)>,
+    acceptors: Vec<(network::Acceptor, watch::Receiver<bool>)>,
     shutdown: &Shutdown,
 ) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {

@@ -2,9 +2,9 @@
 
 use super::Node;
 use crate::broker::Broker;
+use auth::{Accounts, BearerToken, ScramCredential, ScramHash, Secret};
 use authorizer::Action;
-use net::random_text;
-use security::{Accounts, BearerToken, ScramCredential, ScramHash, Secret};
+use network::random_text;
 use std::sync::Arc;
 
 /// The users of a node.

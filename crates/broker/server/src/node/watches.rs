@@ -4,12 +4,12 @@
 //! A false alarm costs a change of leaders and nothing else: the broker's next heartbeat lets it serve again.
 
 use crate::broker::Broker;
-use base::{BrokerEpoch, NodeId, SeededRng, Uuid};
 use metadata::BrokerRegistration;
-use net::{Address, Watch};
+use network::{Address, Watch};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use types::{BrokerEpoch, NodeId, SeededRng, Uuid};
 
 /// The bits of a UUID that hold its version (RFC 9562).
 const VERSION_BITS: u128 = 0xf << 76;

@@ -5,16 +5,16 @@
 use super::{Found, Partitions};
 use crate::broker::broker_config;
 use crate::node::environment::Workers;
-use base::{TopicPartition, Uuid};
 use config::NodeConfig;
-use disks::RecoveryProgress;
+use log_dirs::RecoveryProgress;
 use metadata::MetadataImage;
 use parking_lot::Mutex;
+use partition_log::{Log, LogConfig, LogError, LogOptions, Owner, Recovery, owner};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use storage::{Log, LogConfig, LogError, LogOptions, Owner, Recovery, owner};
 use telemetry::Metrics;
+use types::{TopicPartition, Uuid};
 
 /// The log of a folder, and whether the folder says whose it is; `None` for a folder of another topic.
 type Opened = Result<Option<(Log, bool)>, LogError>;

@@ -1,12 +1,12 @@
 //! The log dirs of replicas that the controller has yet to note (KIP-858). Each is told again until it has: a replica
 //! whose dir is wrong in the metadata may not lead.
 
-use base::{NodeId, Uuid};
 use parking_lot::Mutex;
 use protocol::messages::assign_replicas_to_dirs_request::{
     AssignReplicasToDirsRequest, DirectoryData, PartitionData, TopicData,
 };
 use std::collections::BTreeMap;
+use types::{NodeId, Uuid};
 
 /// Replicas that the controller is told the log dirs of at once: their records share a batch.
 const ASSIGNED_AT_ONCE: usize = 4_096;

@@ -16,16 +16,16 @@ use super::partition::{Checkpoints, NotMoved, Partition, REST_BYTES_MAX, append_
 use crate::broker::{Broker, broker_config};
 use crate::node::checkpoint;
 use crate::request::throttle::window;
-use base::{Monotonic, Offset, TopicPartition, Uuid};
-use disks::LogDirHandle;
+use log_dirs::LogDirHandle;
 use parking_lot::Mutex;
-use quotas::Rate;
+use partition_log::{Deletion, DiskError, Log, LogError, LogOptions, Owner, checkpoint_name, owner};
+use quota::Rate;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{Deletion, DiskError, Log, LogError, LogOptions, Owner, checkpoint_name, owner};
+use types::{Monotonic, Offset, TopicPartition, Uuid};
 
 /// Bytes that are copied at once.
 const PIECE_BYTES: usize = 1 << 20;
@@ -418,7 +418,7 @@ impl Turn<'_> {
         old.note_gone(tp);
         if let Some(path) = put_away {
             old.deletions.add(Deletion::of_folder(path, files, delay_ms));
-            if let Err(error) = storage::unmark_moved(handle.dir.disk().as_ref(), &handle.dir.folder(tp).path()) {
+            if let Err(error) = partition_log::unmark_moved(handle.dir.disk().as_ref(), &handle.dir.folder(tp).path()) {
                 tracing::warn!(partition = %tp, %error, "the mark of a move cannot be removed");
             }
         }
@@ -443,7 +443,7 @@ pub(crate) const REST: Duration = Duration::from_millis(100);
 #[cfg(test)]
 mod tests {
     use super::{Move, Moves};
-    use base::{Monotonic, Offset, TopicPartition, Uuid};
+    use types::{Monotonic, Offset, TopicPartition, Uuid};
 
     #[test]
     fn the_end_of_a_move_ends_no_other_that_was_asked_for_meanwhile() {

@@ -6,13 +6,13 @@
 use super::partition::Partition;
 use super::places::{Away, tell_away};
 use super::{Partitions, Settings};
-use base::{Offset, TopicPartition, Uuid};
-use disks::{Commit, LogDirHandle};
+use log_dirs::{Commit, LogDirHandle};
 use metadata::PartitionRegistration;
+use partition_log::{Log, LogConfig, LogError, LogOptions, SyncTicket};
 use replication::Replica;
 use std::path::PathBuf;
 use std::sync::Arc;
-use storage::{Log, LogConfig, LogError, LogOptions, SyncTicket};
+use types::{Offset, TopicPartition, Uuid};
 
 /// Partitions that are opened before the first of them is served: new ones share their syncs. Each costs some hundred
 /// bytes meanwhile, and what the file system writes down for it, which others wait for.
@@ -93,7 +93,7 @@ impl Partitions {
     /// folders. Takes those out that cannot be.
     fn settle_new(&self, opened: &mut Vec<(Missing<'_>, Opened)>, dirs: &mut [NewIn]) {
         let written = self.each_dir(dirs, |handle, new| {
-            storage::sync_files(handle.dir.disk().as_ref(), handle.dir.path(), &new.beside)
+            partition_log::sync_files(handle.dir.disk().as_ref(), handle.dir.path(), &new.beside)
         });
         self.keep_made(opened, |missing, Opened { dir, log, is_new, .. }| {
             let named = match is_new {
@@ -109,7 +109,7 @@ impl Partitions {
         });
         let named = self.each_dir(dirs, |handle, new| {
             // Not as a round of the committer's, which would have to wait for it.
-            storage::commit(handle.dir.disk().as_ref(), handle.dir.path(), None, &new.names)?;
+            partition_log::commit(handle.dir.disk().as_ref(), handle.dir.path(), None, &new.names)?;
             handle.write_ahead.settle()
         });
         self.keep_made(opened, |_, log| !log.is_new || named[log.dir]);
@@ -130,7 +130,7 @@ impl Partitions {
     fn each_dir(
         &self,
         dirs: &[NewIn],
-        sync: impl Fn(&LogDirHandle, &NewIn) -> Result<(), storage::DiskError>,
+        sync: impl Fn(&LogDirHandle, &NewIn) -> Result<(), partition_log::DiskError>,
     ) -> Vec<bool> {
         let done = self.dirs.iter().zip(dirs).map(|(handle, new)| {
             let synced = if new.beside.is_empty() { Ok(()) } else { sync(handle, new) };

@@ -14,17 +14,17 @@ mod tiered;
 mod waiters;
 
 use arc_swap::ArcSwap;
-use base::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, TopicPartition};
 use config::{Durability, TopicConfig};
-use disks::{Commit, Committer, Flusher, LogDirHandle, Room};
+use log_dirs::{Commit, Committer, Flusher, LogDirHandle, Room};
 use metadata::MetadataImage;
 use parking_lot::{Mutex, MutexGuard};
+use partition_log::{DiskError, FlushTicket, GivenUp, Log, LogConfig, SyncTicket};
 use protocol::messages::describe_producers_response::ProducerState;
 use replication::{Decision, Follower, Gathering, IsrWish, Replica};
 use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Weak};
-use storage::{DiskError, FlushTicket, GivenUp, Log, LogConfig, SyncTicket};
 use telemetry::{ReplicaMetrics, TopicTraffic};
+use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, TopicPartition};
 
 pub(crate) use append::{Written, end_batch};
 pub(crate) use copy::Copied;
@@ -565,7 +565,7 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
         file_delete_delay_ms: config.file_delete_delay_ms,
         producer_id_expiration_ms,
         decompressed_bytes_max: config.decompressed_bytes_max,
-        left_out: storage::LeftOut::default(),
+        left_out: partition_log::LeftOut::default(),
     }
 }
 

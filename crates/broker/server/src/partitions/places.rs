@@ -16,14 +16,14 @@
 //! and copies the records of its leader ([`Partitions::may_copy_anew`]).
 
 use super::{Found, Left, Missing, Partitions};
-use base::{NodeId, TopicPartition, Uuid};
 use controller::VersionedRecord;
-use disks::LogDirHandle;
+use log_dirs::LogDirHandle;
 use metadata::{MetadataImage, PartitionRegistration};
-use quorum::Placement;
+use partition_log::{Owner, owner};
+use raft_runtime::Placement;
 use std::collections::BTreeMap;
 use std::sync::atomic::Ordering;
-use storage::{Owner, owner};
+use types::{NodeId, TopicPartition, Uuid};
 
 /// The partitions' folders that a start finds in the log dirs.
 #[derive(Default)]

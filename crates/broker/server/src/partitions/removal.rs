@@ -5,14 +5,14 @@
 //! a few times meanwhile.
 
 use super::Partitions;
-use base::{TopicPartition, Uuid};
 use config::NodeConfig;
-use disks::LogDirHandle;
+use log_dirs::LogDirHandle;
 use metadata::MetadataImage;
+use partition_log::{Deletion, GivenUp, LogError};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 use std::sync::atomic::Ordering;
-use storage::{Deletion, GivenUp, LogError};
+use types::{TopicPartition, Uuid};
 
 /// Folders that are renamed before their log dirs are synced. The file system writes all of them down at once, and
 /// producers wait for that.

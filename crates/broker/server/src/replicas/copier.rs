@@ -14,8 +14,7 @@ use super::durable::{self, Commits, Syncs};
 use super::{Key, Side, address_of};
 use crate::broker::Broker;
 use crate::partitions::partition::{Copied, Partition};
-use base::{ErrorCode, LeaderEpoch, NodeId, Offset, Refusal};
-use net::{Address, Outbound, PeerError, Peers};
+use network::{Address, Outbound, PeerError, Peers};
 use parking_lot::Mutex;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
@@ -27,6 +26,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::Notify;
 use tokio::time::{Duration, Instant};
+use types::{ErrorCode, LeaderEpoch, NodeId, Offset, Refusal};
 
 /// The version that nodes of one release speak to each other.
 const FETCH_VERSION: i16 = 18;

@@ -7,12 +7,12 @@
 use crate::broker::Broker;
 use crate::node::sync_round;
 use crate::partitions::partition::{CommitGroup, Partition, Signal};
-use base::NodeId;
-use disks::Committer;
+use log_dirs::Committer;
+use partition_log::SyncTicket;
 use std::cell::Cell;
 use std::sync::Arc;
-use storage::SyncTicket;
 use tokio::time::Duration;
+use types::NodeId;
 
 /// How long a commit may take before the copier looks again whether the disk has failed.
 const COMMIT_PATIENCE: Duration = Duration::from_secs(5);
@@ -90,10 +90,10 @@ pub(super) async fn wait(broker: &Broker, partitions: &[Arc<Partition>], syncs: 
 #[cfg(test)]
 mod tests {
     use super::is_too_far_ahead;
-    use disks::{Commit, Committer};
+    use log_dirs::{Commit, Committer};
+    use partition_log::{DiskError, SyncTicket};
     use std::sync::Arc;
-    use storage::{DiskError, SyncTicket};
-    use testing::ManualClock;
+    use test_util::ManualClock;
 
     struct Clean;
 

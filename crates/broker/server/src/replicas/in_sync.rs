@@ -3,7 +3,6 @@
 use super::Key;
 use crate::broker::Broker;
 use crate::partitions::partition::Partition;
-use base::{ErrorCode, Monotonic};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
@@ -14,6 +13,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use tokio::sync::Notify;
 use tokio::time::Duration;
+use types::{ErrorCode, Monotonic};
 
 /// The version with the epoch of each replica's registration (KIP-903).
 const VERSION: i16 = 3;

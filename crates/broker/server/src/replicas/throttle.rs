@@ -6,12 +6,12 @@
 
 use crate::broker::broker_config;
 use crate::request::throttle::window;
-use base::{Monotonic, NodeId, TopicPartition};
 use config::NodeConfig;
 use metadata::MetadataImage;
 use parking_lot::Mutex;
-use quotas::{Rate, Window};
+use quota::{Rate, Window};
 use std::time::Duration;
+use types::{Monotonic, NodeId, TopicPartition};
 
 /// Configs of topics in the metadata.
 const TOPIC: i8 = 2;
@@ -106,12 +106,12 @@ impl Throttle {
 #[cfg(test)]
 mod tests {
     use super::{Side, Throttle};
-    use base::{Monotonic, NodeId, TopicPartition, Uuid};
     use config::{NodeConfig, Properties};
     use metadata::{Changes, MetadataImage};
     use protocol::messages::config_record::ConfigRecord;
     use protocol::messages::partition_record::PartitionRecord;
     use protocol::messages::topic_record::TopicRecord;
+    use types::{Monotonic, NodeId, TopicPartition, Uuid};
 
     fn config(kind: i8, name: &'static str, key: &'static str, value: &'static str) -> ConfigRecord<'static> {
         ConfigRecord {

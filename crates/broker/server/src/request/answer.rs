@@ -1,7 +1,7 @@
 //! Where an answer goes: which request it answers, and in which version and encoding.
 
 use crate::request::caller::Caller;
-use net::{FilePiece, Outgoing, Reply};
+use network::{FilePiece, Outgoing, Reply};
 use protocol::ApiKey;
 use protocol::frame;
 use protocol::wire::{Response, Writer};
@@ -64,7 +64,7 @@ pub(crate) async fn awaited(caller: &Caller, mut reply: Reply) -> Option<Outgoin
 /// Bytes of a file that stand in an answer.
 #[derive(Debug)]
 pub(crate) struct FileRange {
-    pub(crate) file: std::sync::Arc<dyn net::SendFile>,
+    pub(crate) file: std::sync::Arc<dyn network::SendFile>,
     pub(crate) position: u64,
     pub(crate) len: usize,
 }

@@ -9,7 +9,6 @@
 
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource, Verdict};
-use base::{Clock, Timestamp};
 use config::NodeConfig;
 use parking_lot::Mutex;
 use serde_json::{Value, json};
@@ -21,6 +20,7 @@ use std::io::Write;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use types::{Clock, Timestamp};
 
 /// Equal lines within this time are one, ms.
 const REPEATS_MS: i64 = 60_000;

@@ -8,12 +8,12 @@ use crate::request::answer::{FileRange, ReplyTo};
 use crate::request::rights::Rights;
 use crate::request::session::LoopShared;
 use crate::request::timers::Timers;
-use group::RequestContext;
-use net::{Outgoing, Reply};
+use coordinator_core::{Now, Ticket};
+use group_coordinator::RequestContext;
+use network::{Outgoing, Reply};
 use protocol::ApiKey;
 use protocol::wire::{Request, Response};
 use record::Scratch;
-use rsm::{Now, Ticket};
 use std::borrow::Cow;
 use std::cell::RefMut;
 use std::fmt;
@@ -104,7 +104,7 @@ impl Caller {
         Caller { is_followed, ..self }
     }
 
-    /// See [`net::ConnContext::is_followed`].
+    /// See [`network::ConnContext::is_followed`].
     pub(crate) fn is_followed(&self) -> bool {
         self.is_followed
     }
@@ -189,7 +189,7 @@ impl Caller {
     }
 
     /// The answer that refuses all of `request`.
-    pub(crate) fn refuse<R: Request>(&self, request: &R, refusal: &base::Refusal) -> Reply
+    pub(crate) fn refuse<R: Request>(&self, request: &R, refusal: &types::Refusal) -> Reply
     where
         R::Response<'static>: Response,
     {

@@ -1,13 +1,13 @@
 //! The changes that a request made, as the node's log tells them, with the client that asked.
 
 use crate::request::caller::Caller;
-use base::Uuid;
 use controller::VersionedRecord;
 use metadata::MetadataImage;
 use protocol::messages::config_record::ConfigRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::collections::BTreeMap;
 use telemetry::shown;
+use types::Uuid;
 
 /// A request that changes more than this is summed up, so that it cannot flood the log.
 const LINES_MAX: usize = 20;

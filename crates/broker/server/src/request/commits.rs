@@ -8,9 +8,9 @@
 use crate::broker::Broker;
 use crate::partitions::partition::{CommitGroup, Partition, Signal};
 use crate::request::timers::Timers;
-use base::{Awaited, ErrorCode, Refusal, TopicPartition};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::{Awaited, ErrorCode, Refusal, TopicPartition};
 
 /// How long a request waits for a sync that nothing but it waits for, ms. Clients give a request 10 s or more.
 pub(crate) const COMMIT_WAIT_MS_MAX: i64 = 5_000;

@@ -5,12 +5,12 @@
 //! topics, up to a second later. So it first hears of the new leaders, and one session later that the broker has gone.
 //! Apache Kafka lists a dead broker for a session too.
 
-use base::{Clock, Monotonic, NodeId};
 use metadata::{BrokerRegistration, MetadataImage};
-use net::ClientSoftware;
+use network::ClientSoftware;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::{Clock, Monotonic, NodeId};
 
 /// The brokers that serve, and those that have stopped doing so without a handover.
 pub(crate) struct Departed {
@@ -61,7 +61,7 @@ mod tests {
     use super::{Arc, Departed, MetadataImage, NodeId};
     use metadata::Changes;
     use protocol::messages::register_broker_record::RegisterBrokerRecord;
-    use testing::ManualClock;
+    use test_util::ManualClock;
 
     fn image(fenced: bool) -> MetadataImage {
         let mut image = MetadataImage::default();

@@ -16,13 +16,13 @@
 use crate::broker::Broker;
 use crate::replicas::address_of;
 use crate::request::timers::Timers;
-use base::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 use metadata::MetadataImage;
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use std::collections::BTreeSet;
 use std::time::Duration;
+use types::{ErrorCode, LeaderEpoch, NodeId, Uuid};
 
 const VERSION: i16 = 4;
 /// Longer than the default session of a broker, so that a silent replica leaves the ISR meanwhile.

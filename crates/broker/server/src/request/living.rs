@@ -8,7 +8,7 @@
 use crate::broker::Broker;
 use crate::request::answer::awaited;
 use crate::request::caller::Caller;
-use net::{Address, Outbound, PeerError, Reply};
+use network::{Address, Outbound, PeerError, Reply};
 use parking_lot::Mutex;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use std::sync::Arc;

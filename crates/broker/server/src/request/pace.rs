@@ -1,8 +1,8 @@
 //! Long work in turns: a request that may name a thousand partitions, each with a batch that takes a tenth of a second
 //! to look through, lets the others of its loop run in between (S16).
 
-use base::{Clock, Monotonic};
 use std::sync::Arc;
+use types::{Clock, Monotonic};
 
 /// A turn of such work, ms: most requests are done long before.
 const TURN_MS_MAX: i64 = 1;

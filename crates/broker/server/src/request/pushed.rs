@@ -3,10 +3,10 @@
 //! Clients choose names, labels and how many there are of them, so all are counted: a client that has been silent for
 //! three of its intervals is forgotten, and what does not fit is left out and told of.
 
-use base::{Monotonic, Uuid};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use telemetry::{PushedLabels, PushedMetric, read_points};
+use types::{Monotonic, Uuid};
 
 /// Clients that are known at a time. For a new one the most silent one goes.
 const CLIENTS_MAX: usize = 10_000;

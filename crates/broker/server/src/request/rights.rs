@@ -7,11 +7,11 @@ use crate::request::audit::{Audit, Decision};
 use crate::request::caller::{Caller, Identity};
 use arc_swap::ArcSwap;
 use authorizer::{Acl, Action, Authorizer, Operation, Resource, ResourceType, SuperUsers, Verdict};
-use base::{Clock, Refusal, Uuid};
 use config::NodeConfig;
-use group::Sight;
+use group_coordinator::Sight;
 use metadata::MetadataImage;
 use std::sync::Arc;
+use types::{Clock, Refusal, Uuid};
 
 /// The topic that stores SQL statements.
 const SQL_TOPIC: &str = "_thalweg_sql";

@@ -7,7 +7,6 @@ use crate::request::answer::ReplyTo;
 use crate::request::caller::{Caller, Identity, Principal, Proof};
 use crate::request::rights::Rights;
 use crate::request::timers::Timers;
-use base::Monotonic;
 use protocol::ApiKey;
 use record::Scratch;
 use std::cell::{Cell, RefCell, RefMut};
@@ -15,6 +14,7 @@ use std::fmt;
 use std::net::IpAddr;
 use std::rc::Rc;
 use std::sync::Arc;
+use types::Monotonic;
 
 /// The things that the connections of one event loop share.
 #[derive(Default)]

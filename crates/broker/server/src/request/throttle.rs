@@ -6,17 +6,17 @@
 
 use crate::broker::Broker;
 use crate::request::caller::{Caller, Identity};
-use base::{ErrorCode, Monotonic, Refusal};
 use config::NodeConfig;
 use metadata::MetadataImage;
-use net::{Mute, Outgoing, Reply};
+use network::{Mute, Outgoing, Reply};
 use parking_lot::Mutex;
 use protocol::ApiKey;
-use quotas::{Entity, EntityKind, Meters, Quota, Table, Window};
+use quota::{Entity, EntityKind, Meters, Quota, Table, Window};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
+use types::{ErrorCode, Monotonic, Refusal};
 
 /// The requests whose partitions count against `controller_mutation_rate`, and the first version of each whose clients
 /// know what to do when they are refused for it (KIP-599). Older ones only wait afterwards.

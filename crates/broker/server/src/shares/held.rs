@@ -4,12 +4,12 @@ use super::persister::{self, Ask};
 use super::settings::Reset;
 use crate::broker::Broker;
 use crate::partitions::partition::{Partition, Signal};
-use base::{ErrorCode, LeaderEpoch, Monotonic, Refusal, Timestamp};
 use parking_lot::Mutex;
-use share::coordinator::{NO_START, Reply};
-use share::{Key, SharePartition, Write, Written};
+use share_coordinator::coordinator::{NO_START, Reply};
+use share_coordinator::{Key, SharePartition, Write, Written};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
+use types::{ErrorCode, LeaderEpoch, Monotonic, Refusal, Timestamp};
 
 enum Phase {
     /// The share coordinator is asked what it knows.

@@ -13,20 +13,20 @@ use crate::broker::{Broker, broker_config};
 use crate::partitions::partition::{Isolation, Partition, ReadRequest};
 use crate::replicas::address_of;
 use authorizer::{Action, Operation, Principal, Resource};
-use base::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, Timestamp};
 use config::NodeConfig;
 use controller::DeadLetterAuthor;
 use metadata::MetadataImage;
-use net::Outbound;
+use network::Outbound;
 use parking_lot::Mutex;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::ProduceResponse;
 use protocol::wire::{Decode, Reader, Records};
 use record::{BatchBuilder, BatchOptions, BatchView, Header, NewRecord, Scratch};
-use share::DeadLetters;
+use share_coordinator::DeadLetters;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
+use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, Timestamp};
 
 /// The version that names topics, and in which no transaction is meant.
 const VERSION: i16 = 11;
@@ -173,7 +173,7 @@ impl Letter {
             Err(error) => return self.give_up(broker, &error.to_string()),
         };
         let sender = Arc::clone(broker);
-        let answered = move |response: Result<net::ResponseBody, net::PeerError>| match response {
+        let answered = move |response: Result<network::ResponseBody, network::PeerError>| match response {
             Ok(body) => self.on_outcome(&sender, outcome(&body)),
             Err(_) => self.again(&sender),
         };

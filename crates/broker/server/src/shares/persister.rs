@@ -3,16 +3,16 @@
 use crate::broker::Broker;
 use crate::coordinators::{Answer, Hosted, ShareCoordinator};
 use crate::replicas::address_of;
-use base::{ErrorCode, NodeId, Refusal};
-use net::{Address, Outbound, PeerError};
+use network::{Address, Outbound, PeerError};
 use protocol::messages as m;
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
-use share::coordinator::{Initial, Reply};
-use share::{Key, ShareStates, StateBatch, Summary, Written};
+use share_coordinator::coordinator::{Initial, Reply};
+use share_coordinator::{Key, ShareStates, StateBatch, Summary, Written};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
+use types::{ErrorCode, NodeId, Refusal};
 
 /// How long a coordinator on another node may take.
 const TIMEOUT: Duration = Duration::from_secs(5);

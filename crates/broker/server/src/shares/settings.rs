@@ -5,7 +5,7 @@ use super::letters::Target;
 use crate::partitions::partition::Isolation;
 use config::NodeConfig;
 use metadata::MetadataImage;
-use share::Limits;
+use share_coordinator::Limits;
 
 /// The type of a group's configs among all that have some.
 pub(super) const GROUP_CONFIGS: i8 = 32;

@@ -3,16 +3,16 @@
 use super::Key;
 use super::metadata::leads;
 use super::work::{PAUSE_MAX, Paused, Work};
-use base::{Timestamp, Uuid};
 use client::{Isolation, read_to_end};
 use config::Origin;
+use remote_log::{Census, DeletionState, Event, METADATA_TOPIC, Place, RemoteSegment, SegmentState};
 use std::collections::BTreeSet;
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tiers::{Census, DeletionState, Event, METADATA_TOPIC, Place, RemoteSegment, SegmentState};
 use tokio::time::Instant;
+use types::{Timestamp, Uuid};
 
 const TOPIC: i8 = 2;
 /// How often the whole store is searched for objects that a deleted copy has left. Each search lists all objects, which
@@ -107,12 +107,12 @@ impl Work {
         });
         let coming_back: BTreeSet<Uuid> = origins.collect();
         let known = self.tiers.known.lock();
-        let is_gone = |key: &Key, log: &tiers::RemoteLog| {
+        let is_gone = |key: &Key, log: &remote_log::RemoteLog| {
             image.topics().by_id(key.0).is_none()
                 && !coming_back.contains(&key.0)
                 && log.segments().all(|segment| now.millis_since(segment.changed) > settled_ms)
                 && known.is_complete(*key)
-                && leads(&self.broker, tiers::metadata_partition(key.0, key.1, known.partitions))
+                && leads(&self.broker, remote_log::metadata_partition(key.0, key.1, known.partitions))
                 && self.is_due(*key)
         };
         let gone = known.logs.iter().filter(|(key, (_, log))| is_gone(key, log));
@@ -164,7 +164,7 @@ impl Work {
             let of = (METADATA_TOPIC, partition);
             read_to_end(&self.client, of, Isolation::ReadUncommitted, &mut |records| {
                 records.for_each(&mut |record| {
-                    if let Some(Ok((place, event))) = record.value.map(tiers::decode) {
+                    if let Some(Ok((place, event))) = record.value.map(remote_log::decode) {
                         census.apply(&place, &event);
                     }
                     ControlFlow::Continue(())

@@ -2,18 +2,18 @@
 
 use super::Tiers;
 use crate::broker::Broker;
-use base::{NodeId, Offset};
 use client::{
     Admin, Client, Consumer, ConsumerOptions, Error, Isolation, NewTopic, Producer, ProducerOptions, Start, ToSend,
 };
 use record::Header;
+use remote_log::{Blueprint, Event, METADATA_TOPIC, Place};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tiers::{Blueprint, Event, METADATA_TOPIC, Place};
+use types::{NodeId, Offset};
 
 /// How often the reader looks whether other partitions of the metadata are needed.
 const LOOK: Duration = Duration::from_millis(250);
@@ -36,7 +36,7 @@ impl MetadataTopic {
     pub(super) async fn open(broker: &Broker, client: &Client) -> Result<MetadataTopic, Error> {
         let partitions = match client.refresh_topic(METADATA_TOPIC, false).await {
             Ok(topic) => topic.partitions.len(),
-            Err(error) if error.code() == Some(base::ErrorCode::UnknownTopicOrPartition) => {
+            Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => {
                 create(broker, client).await?;
                 client.refresh_topic(METADATA_TOPIC, false).await?.partitions.len()
             }
@@ -70,7 +70,7 @@ impl MetadataTopic {
         blueprint: Option<&str>,
         now_ms: i64,
     ) -> Result<(), String> {
-        let partition = tiers::metadata_partition(place.topic_id, place.partition, self.partitions);
+        let partition = remote_log::metadata_partition(place.topic_id, place.partition, self.partitions);
         let header = blueprint.map(|text| Header { key: Blueprint::HEADER, value: Some(text.as_bytes()) });
         let headers = header.as_slice();
         let mut end = 0;
@@ -78,7 +78,7 @@ impl MetadataTopic {
             let producer = self.producer().await?;
             let mut deliveries = Vec::with_capacity(events.len());
             for event in events {
-                let value = tiers::encode(place, event);
+                let value = remote_log::encode(place, event);
                 let (partition, value) = (Some(partition), Some(&value[..]));
                 let record = ToSend { partition, value, headers, timestamp_ms: now_ms, ..ToSend::default() };
                 deliveries.push(producer.send(METADATA_TOPIC, &record).await?);
@@ -115,7 +115,7 @@ async fn create(broker: &Broker, client: &Client) -> Result<(), Error> {
     };
     match Admin::new(client.clone()).create_topic(&topic, false).await {
         // Another node was faster.
-        Err(error) if error.code() == Some(base::ErrorCode::TopicAlreadyExists) => Ok(()),
+        Err(error) if error.code() == Some(types::ErrorCode::TopicAlreadyExists) => Ok(()),
         created => created.map(drop),
     }
 }
@@ -169,11 +169,11 @@ async fn assign(
     let all = broker.partitions.with_keys();
     let of_tiered = all.iter().filter(|(_, partition)| partition.is_tiered() || partition.gives_tiers_up());
     let mut needed: BTreeSet<i32> =
-        of_tiered.map(|((topic, index), _)| tiers::metadata_partition(*topic, *index, count)).collect();
+        of_tiered.map(|((topic, index), _)| remote_log::metadata_partition(*topic, *index, count)).collect();
     // A topic that is brought back begins with the copies of the deleted one.
     let coming_back = all.iter().filter(|(_, partition)| partition.is_tiered() && partition.awaits_tiers());
     let origins = coming_back.filter_map(|((_, index), partition)| Some((partition.origin()?.topic_id, *index)));
-    needed.extend(origins.map(|(topic, index)| tiers::metadata_partition(topic, index, count)));
+    needed.extend(origins.map(|(topic, index)| remote_log::metadata_partition(topic, index, count)));
     // Copies of deleted topics are up to the leader of what tells of them.
     let of_metadata = all.iter().filter(|(_, partition)| *partition.tp.topic == *METADATA_TOPIC && partition.leads());
     needed.extend(of_metadata.map(|((_, index), _)| *index));
@@ -194,7 +194,7 @@ async fn assign(
 fn take(broker: &Broker, tiers: &Tiers, records: &client::PartitionRecords) {
     let mut changed = BTreeSet::new();
     let read = records.for_each(&mut |record| {
-        match record.value.map(tiers::decode) {
+        match record.value.map(remote_log::decode) {
             Some(Ok((place, event))) => {
                 let key = (place.topic_id, place.partition);
                 changed.insert(key);

@@ -5,15 +5,15 @@ use crate::broker::{Broker, broker_config};
 use crate::partitions::partition::{FoundOffset, Isolation, Partition};
 use crate::request::answer::FileRange;
 use crate::request::timers::Timers;
-use base::{ErrorCode, Monotonic, Offset, Refusal, Timestamp};
-use net::{HeldSend, SendFile};
+use network::{HeldSend, SendFile};
+use partition_log::TxnEntry;
+use remote_storage::{Copied, Fault, Records};
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::TxnEntry;
-use stores::{Copied, Fault, Records};
 use tokio::task::JoinHandle;
+use types::{ErrorCode, Monotonic, Offset, Refusal, Timestamp};
 
 /// How long a read waits until it is known which copies there are.
 const KNOWN_MAX: Duration = Duration::from_secs(10);

@@ -1,12 +1,12 @@
 //! The state of a log at the end of a copy: a replica that has none of the records before goes on from there.
 
 use super::{Key, Tiers};
-use base::{ErrorCode, LeaderEpoch, Offset, Refusal, Uuid};
 use bytes::Bytes;
+use remote_log::layout::IndexKind;
+use remote_log::{Lineage, Place, RemoteLog, SegmentState};
+use remote_storage::{Copied, Fault};
 use std::sync::Arc;
-use stores::{Copied, Fault};
-use tiers::layout::IndexKind;
-use tiers::{Lineage, Place, RemoteLog, SegmentState};
+use types::{ErrorCode, LeaderEpoch, Offset, Refusal, Uuid};
 
 /// The knowledge that a log has of the records before its end.
 pub(crate) struct StateAfter {

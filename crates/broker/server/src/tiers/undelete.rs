@@ -10,8 +10,8 @@ use super::Key;
 use super::work::Work;
 use crate::partitions::partition::Partition;
 use config::Origin;
-use tiers::layout::reference;
-use tiers::{Blueprint, DeletionState, Event, Place, RemoteSegment, SegmentState};
+use remote_log::layout::reference;
+use remote_log::{Blueprint, DeletionState, Event, Place, RemoteSegment, SegmentState};
 
 const TOPIC: i8 = 2;
 

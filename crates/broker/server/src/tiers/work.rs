@@ -4,20 +4,20 @@ use super::metadata::{MetadataTopic, follow};
 use super::{Key, Tiers};
 use crate::broker::{Broker, broker_config};
 use crate::partitions::partition::Partition;
-use base::{Offset, Uuid};
 use client::{Client, ClientOptions};
-use net::{ChannelOptions, ClientSecurity, Peers};
+use network::{ChannelOptions, ClientSecurity, Peers};
+use partition_log::{DiskError, SegmentIndexes, SegmentReader};
+use remote_log::layout::Indexes;
+use remote_log::{Event, LocalLog, LocalSegment, Place, Plan, RemoteSegment, SegmentState};
+use remote_storage::{Copied, Source};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{DiskError, SegmentIndexes, SegmentReader};
-use stores::{Copied, Source};
-use tiers::layout::Indexes;
-use tiers::{Event, LocalLog, LocalSegment, Place, Plan, RemoteSegment, SegmentState};
 use tokio::time::Instant;
+use types::{Offset, Uuid};
 
 /// Partitions that are worked on at a time: each may hold a part of an upload in memory.
 const AT_ONCE: usize = 2;
@@ -57,7 +57,7 @@ pub(crate) async fn run(broker: Arc<Broker>, tiers: Arc<Tiers>, cluster: OwnClus
     let interval = Duration::from_millis(u64::try_from(interval).unwrap_or(1));
     // Most nodes that may tier topics have none at first.
     while !broker.partitions.all().iter().any(|partition| partition.is_tiered() || partition.gives_tiers_up())
-        && broker.image().topics().by_name(tiers::METADATA_TOPIC).is_none()
+        && broker.image().topics().by_name(remote_log::METADATA_TOPIC).is_none()
     {
         tokio::time::sleep(RETRY).await;
     }
@@ -91,7 +91,7 @@ async fn open(broker: &Broker, cluster: &OwnCluster) -> (Client, MetadataTopic) 
             Err(error) => {
                 let why = error.to_string();
                 if broker.is_ready() && why != told {
-                    tracing::warn!(%why, "tiered storage waits for {}", tiers::METADATA_TOPIC);
+                    tracing::warn!(%why, "tiered storage waits for {}", remote_log::METADATA_TOPIC);
                     told = why;
                 }
                 tokio::time::sleep(RETRY).await;
@@ -166,9 +166,9 @@ impl Work {
         let place = self.place(key, partition);
         let plan = {
             let known = self.tiers.known.lock();
-            let none = tiers::RemoteLog::default();
+            let none = remote_log::RemoteLog::default();
             let remote = known.logs.get(&key).map_or(&none, |(_, log)| log);
-            tiers::plan(self.broker.clock.wall(), self.broker.node_id, &policy, &local, remote)
+            remote_log::plan(self.broker.clock.wall(), self.broker.node_id, &policy, &local, remote)
         };
         self.carry_out(&place, partition, &local, plan).await
     }
@@ -322,6 +322,6 @@ impl Source for LogFile {
 
 impl Partition {
     fn tiered_to(&self) -> Offset {
-        self.latest_tiered(base::LeaderEpoch::NONE).map_or(Offset::ZERO, |found| Offset(found.offset + 1))
+        self.latest_tiered(types::LeaderEpoch::NONE).map_or(Offset::ZERO, |found| Offset(found.offset + 1))
     }
 }

@@ -3,11 +3,11 @@
 use super::nodes::{Cluster, Quorum, until};
 use super::tapped::{Lost, run_tapped};
 use super::voters::{ids, quorum, until_voters_are};
-use base::{ErrorCode, NodeId};
 use client::{Admin, Client, NewTopic, QuorumDescription, QuorumReplica};
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use record::control::{Voter, VoterEndpoint, Voters};
+use types::{ErrorCode, NodeId};
 
 /// Node 1 has to stay the leader on a busy machine, for a new leader knows nothing of earlier fetches.
 const STEADY: [(&str, &str); 1] = [("controller.quorum.fetch.timeout.ms", "30000")];

@@ -5,9 +5,9 @@ use super::nodes::{Cluster, Quorum, SINGLE_NODE, until};
 use super::shares::{from_the_start, member};
 use crate::{PATIENCE, consume, create, produce, set_config};
 use authorizer::{Acl, Filter, Operation, Pattern, Permission, ResourceType};
-use base::ErrorCode;
 use client::{Admin, Client, ConfigResource, Fate, Isolation, Producer, ProducerOptions};
-use testing::Scratch;
+use test_util::Scratch;
+use types::ErrorCode;
 
 const TOPIC_NAME: &str = "errors.deadletterqueue.topic.name";
 const COPY: &str = "errors.deadletterqueue.copy.record.enable";

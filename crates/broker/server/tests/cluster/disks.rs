@@ -3,11 +3,11 @@
 use super::nodes::Cluster;
 use crate::{PATIENCE, begin, consume, produce};
 use client::{Admin, Producer, ProducerOptions, ToSend};
+use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use storage::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk};
 
 /// Kills a node, and starts it with an empty disk until it is in sync again.
 async fn replace(cluster: &mut Cluster, node: i32) {

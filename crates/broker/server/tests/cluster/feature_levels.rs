@@ -3,11 +3,11 @@
 use super::nodes::{Cluster, Features, Quorum, SINGLE_NODE, features_of, values};
 use super::{shares, transactions};
 use crate::{PATIENCE, client, create, read};
-use base::ErrorCode;
 use client::{Admin, Client, GroupConsumer, GroupOptions, Isolation, NewTopic, Polled, ToSend};
 use metadata::{MetadataVersion, SHARE_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use std::collections::BTreeMap;
+use types::ErrorCode;
 
 async fn start(features: Features) -> (Cluster, Client) {
     let mut cluster = Cluster::format("features", 1, Quorum::Static(1), &SINGLE_NODE, features);

@@ -2,18 +2,18 @@
 
 use super::nodes::Cluster;
 use crate::{PATIENCE, begin, make, produce};
-use base::{ErrorCode, Uuid};
 use client::Admin;
-use net::{Channel, ChannelOptions};
+use network::{Channel, ChannelOptions};
 use parking_lot::Mutex;
+use partition_log::{Disk, DiskWrapper, RealDisk};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use std::convert::Infallible;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, mpsc};
-use storage::{Disk, DiskWrapper, RealDisk};
 use tokio::sync::oneshot;
+use types::{ErrorCode, Uuid};
 
 /// The sync hangs until this is dropped.
 type Hold = mpsc::SyncSender<Infallible>;
@@ -41,7 +41,7 @@ impl DiskWrapper for Hanging {
     }
 
     fn sync_dir(&self, path: &Path) -> io::Result<()> {
-        let is_meant = |name| path.ends_with(quorum::METADATA_DIR) && std::thread::current().name() == Some(name);
+        let is_meant = |name| path.ends_with(raft_runtime::METADATA_DIR) && std::thread::current().name() == Some(name);
         let armed = self.armed.lock().take_if(|(name, _)| is_meant(*name));
         if let Some((_, test)) = armed {
             let (hold, ended) = mpsc::sync_channel(0);

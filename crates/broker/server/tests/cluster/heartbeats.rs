@@ -5,12 +5,12 @@ use crate::{PATIENCE, begin, client, create, produce};
 use client::{Admin, Client, ToSend};
 use metadata::MetadataVersion;
 use parking_lot::{Condvar, Mutex};
+use partition_log::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk, Space};
 use std::io;
 use std::net::TcpListener;
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
-use storage::{Disk, DiskFile, DiskFileWrapper, DiskWrapper, OpenMode, RealDisk, Space};
 use tokio::time::Instant;
 
 /// How long the disks hang: more than three broker sessions.

@@ -3,7 +3,6 @@
 use super::nodes::{Cluster, Quorum, SINGLE_NODE, features_of, until};
 use super::transactions;
 use crate::{PATIENCE, begin, client, create, set_config};
-use base::ErrorCode;
 use client::{
     Admin, CommittedOffset, ConfigResource, Fold, PartitionRecords, Producer, ProducerOptions, StateTopic, ToSend,
     Transactional,
@@ -11,6 +10,7 @@ use client::{
 use metadata::MetadataVersion;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use types::ErrorCode;
 
 const REMOTE_LOG_METADATA: &str = "__remote_log_metadata";
 const COMPACTED: [&str; 4] = ["__consumer_offsets", "__transaction_state", "_schemas", "_thalweg_sql"];

@@ -7,7 +7,7 @@ use client::{
     Admin, Client, CommittedOffset, ConfigResource, Fate, GroupExtras, GroupMetadata, NewTopic, Producer,
     ProducerOptions, ShareConsumer, ShareOptions, ToSend, Transactional,
 };
-use net::{Channel, ChannelOptions};
+use network::{Channel, ChannelOptions};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::streams_group_heartbeat_request::{StreamsGroupHeartbeatRequest, Subtopology, Topology};
 use serde_json::Value;
@@ -386,8 +386,8 @@ fn sampler_ms() -> f64 {
     spent.filter_map(|spent| spent.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e6
 }
 
-/// `THALWEG_LAG_GROUPS=1000 cargo test --profile release-lite -p server --test cluster sampled -- --nocapture` tells
-/// the cost of a thousand groups that read 10 topics with 100 partitions. Half of them are behind.
+/// `THALWEG_LAG_GROUPS=1000 cargo test --profile release-lite -p thalweg-server --test cluster sampled -- --nocapture`
+/// tells the cost of a thousand groups that read 10 topics with 100 partitions. Half of them are behind.
 #[tokio::test]
 async fn every_group_is_sampled_each_minute() {
     let count: usize = std::env::var("THALWEG_LAG_GROUPS").map_or(20, |count| count.parse().expect("a number"));

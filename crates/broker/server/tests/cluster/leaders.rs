@@ -3,7 +3,6 @@
 use super::login::{USERS, options, security};
 use super::nodes::{Cluster, until};
 use crate::{consume, produce};
-use base::{ErrorCode, Uuid};
 use client::{
     Acks, Admin, Client, ClientOptions, ConfigResource, Lane, NewTopic, PartitionMetadata, Producer, ProducerOptions,
 };
@@ -12,6 +11,7 @@ use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, 
 use protocol::wire::Records;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
+use types::{ErrorCode, Uuid};
 
 /// A busy machine may not cost a broker its session, and with it its partitions.
 const LONG_SESSION: (&str, &str) = ("broker.session.timeout.ms", "3600000");

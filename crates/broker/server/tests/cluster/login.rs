@@ -4,9 +4,9 @@
 
 use super::nodes::Cluster;
 use crate::{PATIENCE, consume, make, produce};
-use base::ErrorCode;
+use auth::{ClientLogin, Credentials, Mechanism, ScramHash, Secret};
 use client::{Admin, Client, ClientOptions, ConfigResource, Lane, Producer, ProducerOptions};
-use net::{Channel, ChannelError, ChannelOptions, ClientSecurity};
+use network::{Channel, ChannelError, ChannelOptions, ClientSecurity};
 use protocol::frame;
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion, ScramCredentialUpsertion,
@@ -14,12 +14,12 @@ use protocol::messages::alter_user_scram_credentials_request::{
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
 use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
-use security::{ClientLogin, Credentials, Mechanism, ScramHash, Secret};
 use std::num::NonZeroU32;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
+use types::ErrorCode;
 
 pub(crate) const STORE: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/auth/testdata/stores/node.p12");
 pub(crate) const TRUSTED: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../security/auth/testdata/stores/trust.jks");

@@ -1,20 +1,20 @@
 //! Nodes of a cluster, each with a folder and ports of its own that outlive it.
 
-use base::{Clock, Monotonic, NodeId, Timestamp, Uuid};
 use client::{Admin, Client, ClientOptions, PartitionRecords};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
+use partition_log::{MetaProperties, RealDisk};
 use record::control::{Voter, VoterEndpoint, Voters};
-use server::{Environment, Node};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::time::Duration;
-use storage::{MetaProperties, RealDisk};
-use testing::{ReservedPort, Scratch};
+use test_util::{ReservedPort, Scratch};
+use thalweg_server::{Environment, Node};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use types::{Clock, Monotonic, NodeId, Timestamp, Uuid};
 
 /// Configs that let a single node create its internal topics.
 pub(crate) const SINGLE_NODE: [(&str, &str); 8] = [
@@ -168,7 +168,7 @@ impl Cluster {
     }
 
     /// Starts a node that reaches its files through `disk`.
-    pub(crate) fn run_on(&mut self, id: i32, disk: Arc<dyn storage::Disk>) {
+    pub(crate) fn run_on(&mut self, id: i32, disk: Arc<dyn partition_log::Disk>) {
         self.run_in(id, Environment { disk, ..Environment::real() });
     }
 
@@ -392,8 +392,9 @@ impl Member {
         let now = Timestamp(1_790_000_000_000);
         let mut levels: Vec<_> = features.iter().filter(|(_, level)| **level > 0).collect();
         levels.sort_by_key(|(name, _)| **name != metadata::METADATA_VERSION);
-        let levels: Vec<_> = levels.into_iter().map(|(name, level)| quorum::feature_level(name, *level)).collect();
-        let written = quorum::write_bootstrap(&RealDisk::new(), &self.folder, now, &levels, voters.as_ref());
+        let levels: Vec<_> =
+            levels.into_iter().map(|(name, level)| raft_runtime::feature_level(name, *level)).collect();
+        let written = raft_runtime::write_bootstrap(&RealDisk::new(), &self.folder, now, &levels, voters.as_ref());
         written.expect("the bootstrap snapshot");
         let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id, directory_id: Some(directory_id) };
         meta.store(&RealDisk::new(), &self.folder).expect("meta.properties");

@@ -4,10 +4,10 @@ use super::nodes::{Cluster, until};
 use crate::{client, read};
 use client::{Admin, Client, Isolation, Producer, ProducerOptions, QuorumDescription, ToSend, Transactional};
 use protocol::messages::create_topics_request::{CreatableReplicaAssignment, CreatableTopic, CreateTopicsRequest};
-use server::Environment;
 use std::convert::Infallible;
 use std::sync::{OnceLock, mpsc};
 use std::time::Duration;
+use thalweg_server::Environment;
 
 const STATES: &str = "__transaction_state";
 /// A node that has opened so many partitions at once gives memory back, just before it publishes the change.

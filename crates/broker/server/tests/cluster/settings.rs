@@ -2,9 +2,9 @@
 
 use super::login::{SECURED, USERS, options, security};
 use super::nodes::{Cluster, until};
-use base::ErrorCode;
 use client::{Admin, Client, ConfigResource, NewTopic, Producer, ProducerOptions};
 use std::collections::BTreeMap;
+use types::ErrorCode;
 
 const NODE: ConfigResource = ConfigResource::Broker(Some(1));
 

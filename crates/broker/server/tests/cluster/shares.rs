@@ -3,12 +3,12 @@
 
 use super::nodes::Cluster;
 use crate::{PATIENCE, begin, produce};
-use base::{ErrorCode, Uuid};
 use client::{Acks, Admin, Client, ConfigResource, Fate, Producer, ProducerOptions, ShareConsumer, ShareOptions};
 use protocol::messages::share_fetch_request::{FetchPartition, FetchTopic, ShareFetchRequest};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::time::Duration;
+use types::{ErrorCode, Uuid};
 
 /// Groups read from the start, which is not the default.
 pub(super) async fn from_the_start(client: &Client, group: &str) {

@@ -3,7 +3,6 @@
 use super::nodes::{Cluster, until};
 use super::tapped::{Lost, Tapped, run_tapped};
 use crate::produce;
-use base::ErrorCode;
 use client::{Acks, Admin, Client, ClientOptions, CommittedOffset, Lane, NewTopic, Producer, ProducerOptions, ToSend};
 use protocol::ApiKey;
 use protocol::messages::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
@@ -14,6 +13,7 @@ use protocol::messages::offset_fetch_request::OffsetFetchRequest;
 use protocol::wire::{Encode, Writer};
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::ErrorCode;
 
 const OFFSETS: &str = "__consumer_offsets";
 

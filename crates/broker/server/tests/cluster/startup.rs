@@ -18,10 +18,10 @@ async fn a_broker_refuses_connections_until_it_has_joined_its_cluster() {
     TcpStream::connect(cluster.controller_address(1)).await.expect("the controller listens");
     assert_eq!(TcpStream::connect(address).await.expect_err("no quorum yet").kind(), ErrorKind::ConnectionRefused);
     cluster.run(2);
-    let options = net::ChannelOptions::default();
+    let options = network::ChannelOptions::default();
     let mut attempts = tokio::time::interval(std::time::Duration::from_millis(1));
-    while let Err(error) = net::Channel::connect(address, options.clone()).await {
-        assert!(matches!(error, net::ChannelError::Connect { is_refused: true, .. }), "{error}");
+    while let Err(error) = network::Channel::connect(address, options.clone()).await {
+        assert!(matches!(error, network::ChannelError::Connect { is_refused: true, .. }), "{error}");
         attempts.tick().await;
     }
 }

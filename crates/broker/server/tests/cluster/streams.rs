@@ -9,9 +9,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
-use streams::topology::{StreamsBuilder, TimeWindows};
+use streams::dsl::{StreamsBuilder, TimeWindows};
 use streams::{App, Error, Fate, GroupProtocol, Handle, Options};
-use testing::Scratch;
+use test_util::Scratch;
 
 #[path = "../../../../clients/streams/examples/word_count.rs"]
 #[expect(dead_code, reason = "its main function is for those who run it")]

@@ -1,12 +1,12 @@
 //! A node's ways to other nodes, on which a test can see, catch and lose messages.
 
 use super::nodes::Cluster;
-use net::{Address, Answered, Gone, Outbound, PeerError, Peers, ResponseBody, SocketPeers, Watch};
+use network::{Address, Answered, Gone, Outbound, PeerError, Peers, ResponseBody, SocketPeers, Watch};
 use parking_lot::Mutex;
 use protocol::ApiKey;
-use server::{Environment, Lanes};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use thalweg_server::{Environment, Lanes};
 use tokio::sync::mpsc;
 
 /// A lane that remembers whom it has asked, and can lose the answers to its fetches.

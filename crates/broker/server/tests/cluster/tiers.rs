@@ -4,14 +4,14 @@ use super::nodes::{Cluster, until};
 use crate::{PATIENCE, client, consume, read};
 use client::{Admin, Client, ConfigResource, Isolation, NewTopic, Producer, ProducerOptions, ToSend, Transactional};
 use parking_lot::Mutex;
+use partition_log::{Disk, DiskWrapper, RealDisk};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::wire::Records;
 use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
-use storage::{Disk, DiskWrapper, RealDisk};
-use testing::Scratch;
+use test_util::Scratch;
 
 /// Timestamps that stand for places in a log.
 const EARLIEST: i64 = -2;

@@ -2,12 +2,12 @@
 
 use super::login::{options, scram_login, security};
 use super::nodes::{Cluster, until};
+use auth::{Credentials, Secret};
 use authorizer::{Operation, ResourceType};
-use base::ErrorCode;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use client::{Client, Lane};
-use net::{Channel, ChannelOptions, ClientSecurity};
+use network::{Channel, ChannelOptions, ClientSecurity};
 use protocol::messages::create_acls_request::{AclCreation, CreateAclsRequest};
 use protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
 use protocol::messages::create_delegation_token_response::CreateDelegationTokenResponse;
@@ -17,9 +17,9 @@ use protocol::messages::describe_delegation_token_request::{
 };
 use protocol::messages::expire_delegation_token_request::ExpireDelegationTokenRequest;
 use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequest;
-use security::{Credentials, Secret};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use types::ErrorCode;
 
 const USERS: &str = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"node\" \
                      password=\"node-secret\" user_node=\"node-secret\" user_alice=\"alice-secret\";";

@@ -3,13 +3,13 @@
 
 use super::nodes::{Cluster, values};
 use crate::{PATIENCE, client, make, read};
-use base::ErrorCode;
 use client::{
     Admin, Client, CommittedOffset, Consumer, ConsumerOptions, GroupMetadata, Isolation, Producer, ProducerOptions,
     Start, ToSend, Transactional,
 };
 use std::collections::BTreeMap;
 use std::time::Duration;
+use types::ErrorCode;
 
 const PARTITIONS: i32 = 3;
 

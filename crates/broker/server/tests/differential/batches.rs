@@ -1,7 +1,7 @@
 //! Batches to produce: sound ones, and ones with one thing wrong.
 
-use base::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use record::{BatchBuilder, BatchHeader, BatchOptions, Codec, Compression, NewRecord, crc32c};
+use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// The create time of the first record; further ones follow by 10 ms. Within `message.timestamp.before.max.ms`, whose
 /// default is for ever.

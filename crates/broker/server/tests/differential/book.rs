@@ -12,7 +12,7 @@ use std::path::PathBuf;
 const BEGINNING: &str = "## Requests\n";
 /// How to make it again.
 const RENEW: &str = "write it again with `cargo xtask diff`, or where no Kafka can be had with \
-    `THALWEG_DIFFERENTIAL_RENEW=1 cargo test -p server --test differential`, and read what has changed";
+    `THALWEG_DIFFERENTIAL_RENEW=1 cargo test -p thalweg-server --test differential`, and read what has changed";
 
 fn path() -> PathBuf {
     PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../../docs/book/differences.md")

@@ -3,7 +3,7 @@
 //!
 //! Works on the Debug text, so that every message is covered and no field can be forgotten.
 
-use base::ErrorCode;
+use types::ErrorCode;
 
 /// A value of a Debug text.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,7 +5,6 @@ use crate::canon::canonical;
 use crate::read::{KEPT, append};
 use crate::script::Script;
 use crate::wire::{Answer, body};
-use base::Uuid;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_log_dirs_request::{DescribableLogDirTopic, DescribeLogDirsRequest};
@@ -14,6 +13,7 @@ use protocol::messages::describe_topic_partitions_request::{Cursor, DescribeTopi
 use protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
+use types::Uuid;
 
 const CLUSTER: &str = "4L6g3nShT-eMCtK--X86sw";
 

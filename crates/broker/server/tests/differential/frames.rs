@@ -7,7 +7,7 @@
 use crate::canon::canonical;
 use crate::script::Script;
 use crate::wire::{Answer, frame};
-use codecs::{CODECS, Codec};
+use codec_table::{CODECS, Codec};
 use protocol::ApiKey;
 use protocol::frame::decode_response_header;
 use protocol::wire::Reader;
@@ -17,7 +17,8 @@ const BODY_BYTES: usize = 61;
 
 /// Bodies that a broker cannot make a request of, or only one that it has to refuse.
 pub(crate) fn frames(script: &mut Script) {
-    for (key, versions) in server::served_apis().into_iter().filter(|(key, _)| !crate::UNRECORDED.contains(key)) {
+    for (key, versions) in thalweg_server::served_apis().into_iter().filter(|(key, _)| !crate::UNRECORDED.contains(key))
+    {
         for version in versions.clone() {
             let bodies = unsound().into_iter().chain(around_zeroes(key, version));
             for (label, body) in bodies.filter(|(label, _)| !is_left_out(key, version, label)) {

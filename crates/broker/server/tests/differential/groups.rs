@@ -5,7 +5,6 @@
 
 use crate::read::KEPT;
 use crate::script::Script;
-use base::Uuid;
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
@@ -25,6 +24,7 @@ use protocol::messages::offset_fetch_request::{
     OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopic, OffsetFetchRequestTopics,
 };
 use protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
+use types::Uuid;
 
 /// A topic that offsets are committed of.
 const TOPIC: &str = "of-groups";
@@ -69,7 +69,7 @@ fn asked(v: i16, keys: &[&str], key_type: i8) -> FindCoordinatorRequest<'static>
 /// Coordinators of transactions, and of share groups: the last steps, because Kafka makes a topic for the first of
 /// them.
 pub(crate) fn other_coordinators(script: &mut Script) {
-    let not_yet = base::ErrorCode::CoordinatorNotAvailable.code();
+    let not_yet = types::ErrorCode::CoordinatorNotAvailable.code();
     while script.look(3, &asked(3, &["some"], 1), |response| response.error_code) == not_yet {}
     script.within("transaction", 1..=6, |v| asked(v, &["some"], 1));
     script.within("share", 1..=6, |v| asked(v, &["some"], 2));

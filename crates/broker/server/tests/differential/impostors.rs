@@ -7,7 +7,6 @@ use crate::rights::streams::joining;
 use crate::rights::{ASKER, STANDARD, begin, first_rights, grant};
 use crate::script::Script;
 use crate::wire::Wire;
-use base::{ProducerEpoch, ProducerId};
 use protocol::extension::GROUP_LAG;
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use protocol::messages::end_txn_request::EndTxnRequest;
@@ -20,6 +19,7 @@ use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, 
 use protocol::wire::{Records, UnknownTags};
 use record::BatchOptions;
 use std::collections::BTreeSet;
+use types::{ProducerEpoch, ProducerId};
 
 const TOPIC_DENIED: i16 = 29;
 const PRODUCER_FENCED: i16 = 90;

@@ -6,7 +6,6 @@ use crate::node::OwnNode;
 use crate::rights::{ANONYMOUS, ASKER, STANDARD, first_rights, grant};
 use crate::script::Script;
 use crate::wire::{Answer, Wire, body};
-use base::Uuid;
 use protocol::messages::alter_client_quotas_request as quota;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -23,6 +22,7 @@ use protocol::wire::{Encode, Reader, Records, Request, Writer};
 use protocol::{ApiKey, frame};
 use record::BatchOptions;
 use std::collections::BTreeSet;
+use types::Uuid;
 
 const TOPIC_DENIED: i16 = 29;
 const CLUSTER_DENIED: i16 = 31;

@@ -192,7 +192,7 @@ const UNRECORDED: [protocol::ApiKey; 1] = [protocol::ApiKey::AlterReplicaLogDirs
 #[test]
 fn every_version_of_every_api_has_steps() {
     let kafka = Answers::recorded().lines;
-    for (key, versions) in server::served_apis().into_iter().filter(|(key, _)| !UNRECORDED.contains(key)) {
+    for (key, versions) in thalweg_server::served_apis().into_iter().filter(|(key, _)| !UNRECORDED.contains(key)) {
         let (named, frames) = (format!("{}.", key.name()), format!("{}.frame.", key.name()));
         let is_of = |label: &str| label.starts_with(&named) && !label.starts_with(&frames);
         for version in versions {

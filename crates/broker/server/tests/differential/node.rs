@@ -1,14 +1,14 @@
 //! Our node in this process, with the configuration that the recorded Kafka had.
 
-use base::{Clock, Monotonic, Timestamp, Uuid};
 use config::{NodeConfig, Properties};
 use controller::VersionedRecord;
+use partition_log::{MetaProperties, RealDisk};
 use record::control::{Voter, VoterEndpoint, Voters};
-use server::{Environment, Node};
 use std::path::Path;
 use std::sync::Arc;
-use storage::{MetaProperties, RealDisk};
-use testing::Scratch;
+use test_util::Scratch;
+use thalweg_server::{Environment, Node};
+use types::{Clock, Monotonic, Timestamp, Uuid};
 
 const CLUSTER_ID: &str = "4L6g3nShT-eMCtK--X86sw";
 
@@ -116,7 +116,7 @@ pub(crate) fn format(folder: &Path, further: &[VersionedRecord]) {
     let directory_id = Uuid(0x1234_5678_9abc_def0_1234_5678_9abc_def0);
     let endpoint = VoterEndpoint { name: "CONTROLLER".into(), host: "127.0.0.1".into(), port: 9093 };
     let voter = Voter {
-        node: base::NodeId(1),
+        node: types::NodeId(1),
         directory_id,
         endpoints: vec![endpoint],
         kraft_version_min: 0,
@@ -130,10 +130,10 @@ pub(crate) fn format(folder: &Path, further: &[VersionedRecord]) {
         ("streams.version", 1),
         ("transaction.version", 2),
     ];
-    let mut records = levels.map(|(name, level)| quorum::feature_level(name, level)).to_vec();
+    let mut records = levels.map(|(name, level)| raft_runtime::feature_level(name, level)).to_vec();
     records.extend_from_slice(further);
     let voters = Voters { voters: vec![voter] };
-    let written = quorum::write_bootstrap(&RealDisk::new(), folder, BIRTHDAY, &records, Some(&voters));
+    let written = raft_runtime::write_bootstrap(&RealDisk::new(), folder, BIRTHDAY, &records, Some(&voters));
     written.expect("the bootstrap snapshot");
     let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id) };
     meta.store(&RealDisk::new(), folder).expect("meta.properties");

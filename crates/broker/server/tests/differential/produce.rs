@@ -6,13 +6,13 @@ use crate::batches::{
 use crate::read::KEPT;
 use crate::script::Script;
 use crate::wire::Answer;
-use base::{ProducerEpoch, ProducerId};
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::describe_producers_request::{DescribeProducersRequest, TopicRequest};
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::{Records, Request};
 use record::Codec;
+use types::{ProducerEpoch, ProducerId};
 
 const VERSIONS: std::ops::RangeInclusive<i16> = 3..=13;
 
@@ -147,7 +147,7 @@ fn targets(script: &mut Script) {
         script.one("unknown-topic", v, &asked);
         let mut asked = request(script, v, "absent", vec![(0, Some(plain(1)))]);
         if v >= 13 {
-            asked.topic_data[0].topic_id = base::Uuid(99);
+            asked.topic_data[0].topic_id = types::Uuid(99);
         } else {
             asked.topic_data[0].name = "a b".into();
         }
@@ -200,7 +200,7 @@ fn malformed(script: &mut Script) {
 
 fn headers(script: &mut Script) {
     step(script, "base-offset-5", &|| from_offset(5));
-    step(script, "leader-epoch-9", &|| with_header(plain(1), |header| header.leader_epoch = base::LeaderEpoch(9)));
+    step(script, "leader-epoch-9", &|| with_header(plain(1), |header| header.leader_epoch = types::LeaderEpoch(9)));
     step(script, "count-too-large", &|| with_header(plain(3), |header| header.record_count = 4));
     step(script, "count-too-small", &|| with_header(plain(3), |header| header.record_count = 2));
     step(script, "count-zero", &|| with_header(plain(3), |header| header.record_count = 0));
@@ -213,7 +213,7 @@ fn headers(script: &mut Script) {
     odd(script, "log-append-time", &|| with_header(plain(1), |header| header.attributes = 0x08));
     step(script, "unused-attributes", &|| with_header(plain(1), |header| header.attributes = 0x100));
     step(script, "max-timestamp-wrong", &|| {
-        with_header(plain(2), |header| header.max_timestamp = base::Timestamp(FIRST_TIME + 1_000_000))
+        with_header(plain(2), |header| header.max_timestamp = types::Timestamp(FIRST_TIME + 1_000_000))
     });
     step(script, "timestamp-negative", &|| batch_at(record::BatchOptions::default(), 1, -1));
     step(script, "timestamp-very-negative", &|| batch_at(record::BatchOptions::default(), 1, -5));

@@ -2,7 +2,6 @@
 
 use crate::batches::{FIRST_TIME, batch_at, compressed, idempotent, plain};
 use crate::script::Script;
-use base::Uuid;
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::messages::fetch_response::FetchResponse;
@@ -13,6 +12,7 @@ use protocol::messages::offset_for_leader_epoch_request::{
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::Records;
 use record::{Batches, Codec};
+use types::Uuid;
 
 /// Records of the past stay: Kafka would look for what is too old half a minute after its start.
 pub(crate) const KEPT: &[(&str, &str)] = &[("retention.ms", "-1")];

@@ -114,11 +114,11 @@ fn defaults_of_topics_take_effect_while_the_node_runs() {
     let mut script = Script::new(&node.address());
     script.topic("t", 1, &[]);
     change_now(&mut script, BROKER, "", &[("message.max.bytes", SET, Some("100"))]);
-    assert_eq!(produced(&mut script), base::ErrorCode::MessageTooLarge.code());
+    assert_eq!(produced(&mut script), types::ErrorCode::MessageTooLarge.code());
     change_now(&mut script, BROKER, "1", &[("message.max.bytes", SET, Some("1000"))]);
     assert_eq!(produced(&mut script), 0);
     change_now(&mut script, TOPIC, "t", &[("max.message.bytes", SET, Some("100"))]);
-    assert_eq!(produced(&mut script), base::ErrorCode::MessageTooLarge.code());
+    assert_eq!(produced(&mut script), types::ErrorCode::MessageTooLarge.code());
 }
 
 fn produced(script: &mut Script) -> i16 {

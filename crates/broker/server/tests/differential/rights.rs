@@ -207,7 +207,7 @@ fn remove_those(admin: &mut Script, name: Option<&str>) {
 /// The admin's rights stand in the cluster's first records.
 pub(crate) fn first_rights() -> Vec<controller::VersionedRecord> {
     let right = |kind: &ResourceType| AccessControlEntryRecord {
-        id: base::Uuid(kind.code() as u128 + 1),
+        id: types::Uuid(kind.code() as u128 + 1),
         resource_type: kind.code(),
         resource_name: if *kind == ResourceType::Cluster { "kafka-cluster".into() } else { "*".into() },
         pattern_type: 3,
@@ -254,7 +254,8 @@ fn s38_every_api_answers_under_every_right_as_kafka_does() {
         }
     }
     assert!(wrong.is_empty(), "{} answers differ:\n{}", wrong.len(), wrong.join("\n"));
-    let served = server::served_apis().into_iter().filter(|(key, _)| !questions::ELSEWHERE.contains(&key.name()));
+    let served =
+        thalweg_server::served_apis().into_iter().filter(|(key, _)| !questions::ELSEWHERE.contains(&key.name()));
     let versions = served.flat_map(|(key, versions)| versions.map(move |version| (key.name(), version)));
     let unasked: Vec<_> = versions.filter(|version| !asked.contains(version)).collect();
     assert_eq!(unasked, [], "every version of every served API has its question");

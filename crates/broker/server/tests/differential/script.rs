@@ -3,13 +3,13 @@
 use crate::canon::canonical;
 use crate::heard::{self, Heard};
 use crate::wire::{Answer, Wire, body};
-use base::Uuid;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::wire::{Encode, Request};
 use std::collections::BTreeMap;
 use std::fmt::Debug;
 use std::ops::RangeInclusive;
 use std::time::Instant;
+use types::Uuid;
 
 /// The steps so far and what was answered: `(API.step, version)` to the line.
 pub(crate) struct Script {

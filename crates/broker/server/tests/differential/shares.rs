@@ -7,7 +7,6 @@ use crate::batches::plain;
 use crate::groups::{described, join};
 use crate::read::{KEPT, append};
 use crate::script::Script;
-use base::Uuid;
 use protocol::messages as m;
 use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequest, AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
@@ -32,6 +31,7 @@ use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::wire::Records;
 use record::Batches;
+use types::Uuid;
 
 const TOPIC: &str = "of-shares";
 const MEMBER: &str = "a-member-of-its-own";

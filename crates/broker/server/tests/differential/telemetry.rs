@@ -2,9 +2,9 @@
 //! though it does not advertise them then.
 
 use crate::script::Script;
-use base::Uuid;
 use protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
 use protocol::messages::push_telemetry_request::PushTelemetryRequest;
+use types::Uuid;
 
 const CLIENT: Uuid = Uuid::from_bytes([7; 16]);
 

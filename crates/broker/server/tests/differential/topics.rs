@@ -1,7 +1,6 @@
 //! CreateTopics, DeleteTopics, CreatePartitions: what is made, and what is refused.
 
 use crate::script::Script;
-use base::Uuid;
 use protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsRequest, CreatePartitionsTopic,
 };
@@ -9,6 +8,7 @@ use protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
 use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
+use types::Uuid;
 
 fn topic(name: impl Into<String>, num_partitions: i32, replication_factor: i16) -> CreatableTopic<'static> {
     CreatableTopic { name: name.into().into(), num_partitions, replication_factor, ..CreatableTopic::default() }

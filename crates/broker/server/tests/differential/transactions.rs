@@ -2,7 +2,6 @@
 
 use crate::batches::batch;
 use crate::script::Script;
-use base::{ProducerEpoch, ProducerId};
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -20,6 +19,7 @@ use protocol::messages::write_txn_markers_request::{
 };
 use protocol::wire::Records;
 use record::BatchOptions;
+use types::{ProducerEpoch, ProducerId};
 
 const TOPIC: &str = "transactions";
 

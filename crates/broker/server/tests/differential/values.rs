@@ -5,9 +5,9 @@
 
 use crate::configs::{BROKER, GROUP, SET, TOPIC, change};
 use crate::script::Script;
-use base::ErrorCode;
 use config::{Honoured, Kind, Row, Update, group_rows, node_rows, topic_rows};
 use protocol::messages::incremental_alter_configs_request::IncrementalAlterConfigsRequest;
+use types::ErrorCode;
 
 const NUMBERS: &[&str] = &[
     "",

@@ -1,12 +1,12 @@
 //! Requests that reach a coordinator before its own thread has followed a change of the metadata.
 
 use super::{Driven, format};
+use partition_log::FaultyMemDisk;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestTopic};
 use std::sync::Arc;
-use storage::FaultyMemDisk;
 
 impl Driven {
     /// Commits `offset` of the first partition of topic `t` for group `g`.

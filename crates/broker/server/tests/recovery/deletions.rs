@@ -2,11 +2,11 @@
 //! descriptor of them is left, even if a consumer was reading them. And a producer is remembered by the node's clock.
 
 use super::*;
-use net::{Outgoing, SendFile};
+use network::{Outgoing, SendFile};
+use partition_log::{BoundedDisk, Space};
 use protocol::messages::create_topics_request::CreatableTopicConfig;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use std::sync::Weak;
-use storage::{BoundedDisk, Space};
 
 const DELAY_MS: u64 = 5_000;
 /// Bytes that a record has: an answer that holds one is sent from the file.
@@ -80,8 +80,8 @@ fn with_segments(disk: &Arc<Watched>) -> Driven {
 /// Produces a record; its error code and offset.
 pub(super) fn send(driven: &mut Driven, producer_id: i64, base_sequence: i32, dated: i64) -> (i16, i64) {
     let mut builder = BatchBuilder::new(BatchOptions {
-        producer_id: base::ProducerId(producer_id),
-        producer_epoch: base::ProducerEpoch(if producer_id < 0 { -1 } else { 0 }),
+        producer_id: types::ProducerId(producer_id),
+        producer_epoch: types::ProducerEpoch(if producer_id < 0 { -1 } else { 0 }),
         base_sequence,
         ..BatchOptions::default()
     });

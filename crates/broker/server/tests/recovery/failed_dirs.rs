@@ -3,7 +3,7 @@
 use super::*;
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
-use server::StartError;
+use thalweg_server::StartError;
 
 const DIRS: [&str; 2] = ["/d1", "/d2"];
 /// Partitions of the topic `t`, over both log dirs.

@@ -3,20 +3,20 @@
 //! for written.
 
 use super::{DEADLINE, Driven, ManualClock, config, environment, format};
-use net::Reply;
+use network::Reply;
+use partition_log::{Disk, DiskFault, DiskWrapper, FaultyMemDisk};
 use protocol::frame::{decode_response_header, encode_request};
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::wire::{Decode, Encode, Reader, Records, Request};
 use record::{BatchBuilder, BatchOptions, NewRecord};
-use server::{Environment, Network, Node, SteppedNode};
 use std::io::{self, Read, Write};
 use std::net::TcpStream;
 use std::path::Path;
 use std::sync::{Arc, Condvar, Mutex};
 use std::task::{Context, Waker};
 use std::time::Duration;
-use storage::{Disk, DiskFault, DiskWrapper, FaultyMemDisk};
+use thalweg_server::{Environment, Network, Node, SteppedNode};
 use tokio::time::Instant;
 
 fn driven(disk: &FaultyMemDisk, more: &[(&str, &str)]) -> Driven {

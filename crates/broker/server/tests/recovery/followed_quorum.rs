@@ -1,9 +1,9 @@
 //! A voter that follows a scripted leader of the metadata quorum, and crashes.
 
 use super::{CLUSTER_ID, ManualClock, directory_id, environment};
-use base::{LeaderEpoch, Offset, Timestamp};
 use config::{NodeConfig, Properties};
-use net::{Address, Answered, Gone, Outbound, PeerError, Peers, Watch};
+use network::{Address, Answered, Gone, Outbound, PeerError, Peers, Watch};
+use partition_log::{Disk, FaultyMemDisk, MetaProperties};
 use protocol::ApiKey;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
@@ -17,11 +17,11 @@ use protocol::messages::vote_response as voted;
 use protocol::metadata_record::MetadataRecord;
 use protocol::wire::{Decode, Encode, Reader, Records, Writer};
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord};
-use server::{Environment, Lanes, SteppedNode};
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
-use storage::{Disk, FaultyMemDisk, MetaProperties};
+use thalweg_server::{Environment, Lanes, SteppedNode};
+use types::{LeaderEpoch, Offset, Timestamp};
 
 const LEADER: i32 = 2;
 
@@ -193,8 +193,9 @@ fn follow(node: &mut SteppedNode, leader: &Leader, clock: &ManualClock, offset: 
 fn formatted() -> FaultyMemDisk {
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d1")).expect("a folder");
-    let levels = [quorum::feature_level("metadata.version", 33)];
-    quorum::write_bootstrap(&disk, Path::new("/d1"), Timestamp(1_790_000_000_000), &levels, None).expect("a snapshot");
+    let levels = [raft_runtime::feature_level("metadata.version", 33)];
+    raft_runtime::write_bootstrap(&disk, Path::new("/d1"), Timestamp(1_790_000_000_000), &levels, None)
+        .expect("a snapshot");
     let meta = MetaProperties { cluster_id: CLUSTER_ID.into(), node_id: 1, directory_id: Some(directory_id(0)) };
     meta.store(&disk, Path::new("/d1")).expect("meta.properties");
     disk

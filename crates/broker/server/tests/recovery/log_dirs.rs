@@ -1,17 +1,17 @@
 //! Log dirs that come and go, and folders of one name in several of them.
 
 use super::{CLUSTER_ID, Driven, ManualClock, STORAGE_ERROR, config, directory_id, environment, format, format_with};
-use base::Uuid;
+use partition_log::{Disk, DiskWrapper, FaultyMemDisk, MetaProperties, OpenMode};
 use protocol::messages::metadata_request::{MetadataRequest, MetadataRequestTopic};
 use protocol::messages::partition_record::PartitionRecord;
 use protocol::messages::register_broker_record::RegisterBrokerRecord;
 use protocol::messages::topic_record::TopicRecord;
-use server::{Environment, SteppedNode};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use storage::{Disk, DiskWrapper, FaultyMemDisk, MetaProperties, OpenMode};
+use thalweg_server::{Environment, SteppedNode};
+use types::Uuid;
 
 /// Where the metadata log is, in every order of the log dirs.
 const METADATA_DIR: (&str, &str) = ("metadata.log.dir", "/d1");

@@ -1,13 +1,13 @@
 //! How long the metadata log and its snapshots are kept.
 
 use super::{Driven, ManualClock, config, environment, format};
+use partition_log::{Disk, FaultyMemDisk, offset_of_file};
 use protocol::metadata_record::MetadataRecord;
 use raft::SnapshotId;
 use record::Batches;
-use server::{Environment, SteppedNode};
 use std::path::Path;
 use std::sync::Arc;
-use storage::{Disk, FaultyMemDisk, offset_of_file};
+use thalweg_server::{Environment, SteppedNode};
 
 const FOLDER: &str = "/d1/__cluster_metadata-0";
 /// Topics that are made, one after the other, with seconds in between.

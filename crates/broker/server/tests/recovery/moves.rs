@@ -2,7 +2,7 @@
 
 use super::deletions::send;
 use super::{Driven, config, directory_id, format};
-use base::{NodeId, Uuid};
+use partition_log::{Disk, DiskFault, FaultyMemDisk};
 use protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
@@ -12,7 +12,7 @@ use protocol::messages::incremental_alter_configs_request::{
 };
 use std::path::Path;
 use std::sync::Arc;
-use storage::{Disk, DiskFault, FaultyMemDisk};
+use types::{NodeId, Uuid};
 
 const DIRS: [&str; 2] = ["/d1", "/d2"];
 

@@ -1,7 +1,8 @@
 //! Batches with acks=1 that arrive together share a write. None of them is confirmed before that write has succeeded.
 
 use super::{Driven, STORAGE_ERROR, format};
-use net::Reply;
+use network::Reply;
+use partition_log::{Disk, DiskFault, FaultyMemDisk};
 use protocol::frame::{decode_response_header, encode_request};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::ProduceResponse;
@@ -10,7 +11,6 @@ use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::path::Path;
 use std::sync::Arc;
 use std::task::{Context, Poll, Waker};
-use storage::{Disk, DiskFault, FaultyMemDisk};
 
 const VERSION: i16 = 11;
 

@@ -1,8 +1,8 @@
 //! Requests that wait: for a sync, when they ask for records that acks=1 has confirmed, and for bytes.
 
 use super::{Driven, format};
-use base::ErrorCode;
-use net::Reply;
+use network::Reply;
+use partition_log::FaultyMemDisk;
 use protocol::frame::encode_request;
 use protocol::messages::alter_client_quotas_request::{AlterClientQuotasRequest, EntityData, EntryData, OpData};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
@@ -16,7 +16,7 @@ use protocol::wire::{Encode, Records, Request};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::sync::Arc;
 use std::task::{Context, Waker};
-use storage::FaultyMemDisk;
+use types::ErrorCode;
 
 const LATEST: i64 = -1;
 const MAX_TIMESTAMP: i64 = -3;

@@ -33,7 +33,7 @@ pub(crate) enum Config {
         "thalweg config set --topic rides retention.ms=86400000",
         "thalweg config set --topic rides --unset retention.ms",
         "thalweg config set --broker default log.retention.ms=86400000",
-        "thalweg config set --broker-loggers 1 server=debug",
+        "thalweg config set --broker-loggers 1 thalweg_server=debug",
         "thalweg config set --client-metrics all metrics=org.apache.kafka.consumer. interval.ms=10000",
     ))]
     Set {

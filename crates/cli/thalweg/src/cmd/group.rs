@@ -8,10 +8,10 @@ mod reset;
 use crate::examples::examples;
 use crate::options::{Connection, Format};
 use crate::output::{self, Failure};
-use base::ErrorCode;
 use clap::Subcommand;
 use client::Admin;
 use serde_json::json;
+use types::ErrorCode;
 
 const NO_GROUPS: &str = "there are no groups yet: `thalweg consume TOPIC --group NAME` begins one";
 

@@ -62,7 +62,7 @@ mod tests {
             (ConfigResource::Broker(Some(1)), "log.retention.ms", "7"),
             (group(), "consumer.session.timeout.ms", "50000"),
             (group(), "share.session.timeout.ms", "50000"),
-            (ConfigResource::BrokerLoggers(1), "server", "DEBUG"),
+            (ConfigResource::BrokerLoggers(1), "thalweg_server", "DEBUG"),
         ] {
             assert_eq!(no_effect(&resource, name, value), None, "{name}={value}");
         }

@@ -13,8 +13,8 @@ use crate::output::{self, Failure, line};
 use clap::Subcommand;
 use client::Client;
 use files::Source;
-use registry::Schemas;
-use schemas::registry::{Change, Refusal, Selection, State, WhichVersion};
+use schema_formats::registry::{Change, Refusal, Selection, State, WhichVersion};
+use schema_registry::Schemas;
 use serde_json::{Value, json};
 use std::path::PathBuf;
 use tokio::task::LocalSet;
@@ -147,9 +147,9 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
     let client = command.connection().connect().await?;
     let format = command.connection().output;
     match command {
-        Schema::List { prefix, deleted, .. } => list(&registry::load(&client).await?, prefix, deleted, format),
+        Schema::List { prefix, deleted, .. } => list(&schema_registry::load(&client).await?, prefix, deleted, format),
         Schema::Show { subject, which, id, .. } => {
-            let state = registry::load(&client).await?;
+            let state = schema_registry::load(&client).await?;
             let found = match (id, subject) {
                 (Some(id), _) => state.by_id(id, None),
                 (None, subject) => state.version(subject.as_deref().unwrap_or_default(), which, false),
@@ -158,7 +158,7 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
             match format {
                 Format::Text => line(files::readable(found)),
                 Format::Json => {
-                    output::json(&state.version_json(found, schemas::registry::Format::Kept).map_err(said)?)
+                    output::json(&state.version_json(found, schema_formats::registry::Format::Kept).map_err(said)?)
                 }
             }
         }
@@ -172,8 +172,8 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
                 Format::Json => output::json(&reply),
             }
         }
-        Schema::Check { source, .. } => check(&registry::load(&client).await?, &source),
-        Schema::Diff { subject, old, new, .. } => diff::run(&registry::load(&client).await?, &subject, old, new),
+        Schema::Check { source, .. } => check(&schema_registry::load(&client).await?, &source),
+        Schema::Diff { subject, old, new, .. } => diff::run(&schema_registry::load(&client).await?, &subject, old, new),
         Schema::Compatibility { subject, level, .. } => compatibility(&client, subject, level).await,
         Schema::Delete { subject, which, permanent, .. } => {
             let change_to = match which {
@@ -183,7 +183,7 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
             let reply = change(&client, change_to).await?;
             line(format_args!("{subject}: deleted {reply}"))
         }
-        Schema::Export { prefix, .. } => files::export(&registry::load(&client).await?, prefix),
+        Schema::Export { prefix, .. } => files::export(&schema_registry::load(&client).await?, prefix),
         Schema::Import { file, .. } => {
             let changes = files::import(&file)?;
             let count = changes.iter().filter(|change| matches!(change, Change::Register { .. })).count();
@@ -247,7 +247,7 @@ fn check(state: &State, source: &Source) -> Result<(), Failure> {
 
 async fn compatibility(client: &Client, subject: Option<String>, level: Option<String>) -> Result<(), Failure> {
     // A level without a subject is for all subjects.
-    let is_level = |word: &String| schemas::registry::Level::parse(word).is_some();
+    let is_level = |word: &String| schema_formats::registry::Level::parse(word).is_some();
     let (subject, level) = match (subject, level) {
         (Some(word), None) if is_level(&word) => (None, Some(word)),
         other => other,
@@ -256,5 +256,5 @@ async fn compatibility(client: &Client, subject: Option<String>, level: Option<S
         let config = serde_json::Map::from_iter([("compatibility".to_owned(), json!(level))]);
         change(client, Change::SetConfig { subject: subject.clone(), config }).await?;
     }
-    line(registry::load(client).await?.level(subject.as_deref()).name())
+    line(schema_registry::load(client).await?.level(subject.as_deref()).name())
 }

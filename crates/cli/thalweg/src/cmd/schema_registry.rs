@@ -9,7 +9,7 @@ use crate::options::{Connection, HttpOptions, LogOptions};
 use crate::output::{Failure, line};
 use clap::Args;
 use http_server::Service;
-use registry::{Cluster, Entrance, Logins};
+use schema_registry::{Cluster, Entrance, Logins};
 use std::sync::Arc;
 use telemetry::LogLevels;
 
@@ -42,14 +42,14 @@ pub(crate) fn run(command: &SchemaRegistry) -> Result<(), Failure> {
 /// Starts a registry for a cluster.
 pub(crate) fn start(listen: &str, cluster: Cluster, entrance: Entrance) -> Result<Service, Failure> {
     let listener = entrance.listen(listen).map_err(Failure::said)?;
-    let serve = |listener| registry::serve(listener, cluster, entrance);
+    let serve = |listener| schema_registry::serve(listener, cluster, entrance);
     Service::start("schema-registry", listener, serve).map_err(Failure::said)
 }
 
 /// Starts a REST proxy for a cluster.
 pub(crate) fn start_proxy(listen: &str, cluster: Cluster, entrance: Entrance) -> Result<Service, Failure> {
     let listener = entrance.listen(listen).map_err(Failure::said)?;
-    let serve = |listener| proxy::serve(listener, cluster, entrance);
+    let serve = |listener| rest_proxy::serve(listener, cluster, entrance);
     Service::start("rest-proxy", listener, serve).map_err(Failure::said)
 }
 

@@ -4,7 +4,7 @@ mod beside;
 mod sql;
 
 use crate::cmd::console::ConsoleOptions;
-use crate::cmd::schema_registry;
+use crate::cmd::schema_registry as services;
 use crate::cmd::storage::{check_config, format_empty, load_properties};
 use crate::examples::examples;
 use crate::notify::{READY, STOPPING, notify};
@@ -15,7 +15,7 @@ use crate::signals::Endings;
 use clap::Args;
 use config::{NodeConfig, Properties};
 use http_server::Service;
-use registry::Cluster;
+use schema_registry::Cluster;
 use server::{Environment, Node};
 use sql::Sql;
 use std::net::SocketAddr;
@@ -106,12 +106,12 @@ pub(crate) fn run(command: &Server) -> Result<(), Failure> {
 fn start_beside(command: &Server, node: &Node) -> Result<Vec<Service>, Failure> {
     let mut services = Vec::new();
     if let Some(listen) = &command.schema_registry {
-        let registry = schema_registry::start(listen, own_cluster(node)?, beside::entrance(node)?)?;
+        let registry = services::start(listen, own_cluster(node)?, beside::entrance(node)?)?;
         tracing::info!(address = registry.url(), "schema registry");
         services.push(registry);
     }
     if let Some(listen) = &command.rest_proxy {
-        let proxy = schema_registry::start_proxy(listen, own_cluster(node)?, beside::entrance(node)?)?;
+        let proxy = services::start_proxy(listen, own_cluster(node)?, beside::entrance(node)?)?;
         tracing::info!(address = proxy.url(), "REST proxy");
         services.push(proxy);
     }
@@ -124,7 +124,7 @@ fn start_beside(command: &Server, node: &Node) -> Result<Vec<Service>, Failure> 
 /// Starts the console of a node.
 pub(crate) fn start_console(listen: &str, node: &Node, settings: console::Settings) -> Result<Service, Failure> {
     let settings = console::Settings { audit: node.audit_log(), ..settings };
-    let console = schema_registry::start_console(listen, own_cluster(node)?, beside::entrance(node)?, settings)?;
+    let console = services::start_console(listen, own_cluster(node)?, beside::entrance(node)?, settings)?;
     tracing::info!(address = console.url(), "console");
     Ok(console)
 }

@@ -11,11 +11,11 @@ use crate::time::now_millis;
 use clap::Args;
 use client::{Admin, Client};
 use prompt::{Prompt, Typed};
-use queries::{Patience, Queries, Registered, RemoteRegistry, Session};
-use registry::Cluster;
 use rows::Rows;
+use schema_registry::Cluster;
 use serde_json::json;
-use sql::{Answer, Catalog, Outcome, Persistent};
+use sql_planner::{Answer, Catalog, Outcome, Persistent};
+use sql_server::{Patience, Queries, Registered, RemoteRegistry, Session};
 use std::io::{self, IsTerminal, Read};
 use std::net::TcpListener;
 use std::path::PathBuf;
@@ -122,9 +122,9 @@ impl Shell {
 
     /// Runs statements until one is refused.
     async fn run_all(&mut self, text: &str) -> Result<(), Failure> {
-        for (at, statement) in sql::statements(text) {
+        for (at, statement) in sql_planner::statements(text) {
             let outcome = match self.session.execute(statement).await {
-                Err(queries::Error::Refused(mut refused)) => {
+                Err(sql_server::Error::Refused(mut refused)) => {
                     // The place is that in what the user wrote.
                     refused.at += at;
                     return Err(Failure::said(refused.in_text(text)));
@@ -173,14 +173,14 @@ impl Shell {
             Outcome::Answer(answer) => self.answer(&self.session, &answer).await,
             Outcome::Row { columns, row } => {
                 let mut rows = Rows::new(&columns, format);
-                queries::Sink::push(&mut rows, &row)?;
+                sql_server::Sink::push(&mut rows, &row)?;
                 rows.end()
             }
             Outcome::Insert(record) => Ok(self.session.insert(record).await?),
             Outcome::DeleteTopic(topic) => Ok(Admin::new(self.session.client.clone()).delete_topic(&topic).await?),
             Outcome::Persistent(query) => self.begin(query).await,
             Outcome::Queries => {
-                let row = |query: &queries::Listed| {
+                let row = |query: &sql_server::Listed| {
                     vec![query.id.clone(), query.state.word().to_owned(), query.into.clone(), query.topic.clone()]
                 };
                 let rows: Vec<Vec<String>> =
@@ -210,7 +210,7 @@ impl Shell {
         self.session.make_written_topic(&query).await?;
         if self.queries.is_none() {
             let options = options(&self.session.client, &self.cluster).await?;
-            let report = |id: &str, error: &queries::Error| eprintln!("thalweg: query {id} has stopped: {error}");
+            let report = |id: &str, error: &sql_server::Error| eprintln!("thalweg: query {id} has stopped: {error}");
             self.queries = Some(Queries::new(&self.cluster, options, report)?);
         }
         self.begun += 1;
@@ -264,7 +264,7 @@ async fn answer_postgres(session: Session, port: u16) -> Result<(), Failure> {
     output::line(format_args!("ready {}", listener.local_addr().map_err(cannot)?))?;
     let clients = LocalSet::new();
     tokio::select! {
-        error = clients.run_until(queries::answer_postgres(listener, session, None, None)) => Err(cannot(error)),
+        error = clients.run_until(sql_server::answer_postgres(listener, session, None, None)) => Err(cannot(error)),
         () = endings.next() => Ok(()),
     }
 }

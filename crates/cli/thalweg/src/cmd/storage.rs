@@ -79,7 +79,7 @@ pub(crate) fn run(command: Storage) -> Result<(), Failure> {
         Storage::Info { config, dir, output } => info::run(config.as_deref(), dir.as_deref(), output),
         Storage::Dump { file, records, decode_as, output } => dump::run(&file, records, decode_as, output),
         Storage::Verify { path, output } => verify::run(&path, output),
-        Storage::RandomUuid => crate::output::line(base::Uuid::random(&mut format::seeded_by_the_system()?)),
+        Storage::RandomUuid => crate::output::line(types::Uuid::random(&mut format::seeded_by_the_system()?)),
     }
 }
 
@@ -99,7 +99,7 @@ pub(crate) fn load_properties(path: &Path) -> Result<Properties, Failure> {
 
 /// Replaces the placeholders of config providers in properties that come from `source`.
 pub(crate) fn resolve_placeholders(properties: &Properties, source: &str) -> Result<Properties, Failure> {
-    net::resolve_placeholders(properties).map_err(|error| Failure::said(format!("{source}: {error}")))
+    network::resolve_placeholders(properties).map_err(|error| Failure::said(format!("{source}: {error}")))
 }
 
 /// A node's configuration from properties that come from `source`.

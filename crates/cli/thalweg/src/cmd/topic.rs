@@ -13,11 +13,11 @@ use crate::names;
 use crate::options::{Connection, Format, name_and_value};
 use crate::output::{self, Failure};
 use crate::position::{Position, position};
-use base::ErrorCode;
 use clap::Subcommand;
 use client::{Admin, ConfigResource, NewTopic};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;
+use types::ErrorCode;
 
 const NO_TOPICS: &str = "there are no topics yet: `thalweg topic create NAME` makes one";
 
@@ -178,7 +178,7 @@ pub(crate) enum Topic {
         topic: String,
         /// Its id, of several that had this name [default: the one that was deleted last]
         #[arg(long)]
-        id: Option<base::Uuid>,
+        id: Option<types::Uuid>,
         #[command(flatten)]
         connection: Connection,
     },

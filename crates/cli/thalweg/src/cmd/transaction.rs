@@ -5,13 +5,13 @@ use crate::examples::examples;
 use crate::options::{Connection, Format};
 use crate::output::{self, Failure};
 use crate::time::{format_millis, now_millis, parse_duration_millis};
-use base::ErrorCode;
 use clap::Subcommand;
 use client::{
     Admin, HangingTransaction, Producer, ProducerDescription, ProducerOptions, TransactionDescription, Transactional,
 };
 use serde_json::{Value, json};
 use tokio::time::Duration;
+use types::ErrorCode;
 
 /// The producer that takes an id over opens no transaction: any time will do.
 const TERMINATOR_TIMEOUT: Duration = Duration::from_secs(60);

@@ -4,8 +4,7 @@ use super::Admin;
 use crate::client::Lane;
 use crate::error::Error;
 use crate::metadata::{BrokerNode, TopicMetadata};
-use base::Uuid;
-use net::Channel;
+use network::Channel;
 use protocol::ApiKey;
 use protocol::extension::UNCLEANABLE;
 use protocol::messages::add_raft_voter_request::{self, AddRaftVoterRequest};
@@ -20,6 +19,7 @@ use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::Uuid;
 
 /// A cluster.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -2,7 +2,7 @@
 
 use super::{Admin, ControllerEndpoint};
 use crate::error::Error;
-use net::Channel;
+use network::Channel;
 use protocol::ApiKey;
 use protocol::messages::alter_configs_request::{self as legacy, AlterConfigsRequest};
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
@@ -130,7 +130,7 @@ impl Admin {
     pub async fn describe_configs(&self, resource: &ConfigResource) -> Result<Vec<ConfigEntry>, Error> {
         let what = format!("cannot describe the configs of {resource}");
         let attempt = async || self.ask_for_configs(&self.config_channel(resource).await?, resource).await;
-        let unknown = |error: &Error| error.code() == Some(base::ErrorCode::UnknownTopicOrPartition);
+        let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
         self.client.with_retries_unless(&what, attempt, unknown).await
     }
 
@@ -195,7 +195,7 @@ impl Admin {
                 self.alter_wholly(&channel, resource, changes, &what).await
             }
         };
-        let unknown = |error: &Error| error.code() == Some(base::ErrorCode::UnknownTopicOrPartition);
+        let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
         self.client.with_retries_unless(&what, attempt, unknown).await
     }
 

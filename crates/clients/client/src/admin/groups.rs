@@ -11,10 +11,9 @@ use crate::client::Lane;
 use crate::consumer::{GroupMetadata, Isolation};
 use crate::coordinator::Coordinated;
 use crate::error::Error;
-use base::ErrorCode;
 pub use describe::{GroupDescription, GroupExtras, GroupMember};
 pub use lag::{GroupLag, NextRecord};
-use net::Channel;
+use network::Channel;
 use protocol::extension::GROUP_LAG;
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::list_groups_request::ListGroupsRequest;
@@ -30,6 +29,7 @@ use protocol::wire::UnknownTags;
 pub use share::ShareOffset;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::ErrorCode;
 
 /// From these versions on ListGroups filters by state (KIP-518) and by type (KIP-848).
 const STATES_FROM: i16 = 4;

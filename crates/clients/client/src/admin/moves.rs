@@ -83,7 +83,7 @@ impl Admin {
                     let Err(error) = Error::check(&*about, result.error_code, result.error_message.as_deref()) else {
                         continue;
                     };
-                    if error.code() != Some(base::ErrorCode::ElectionNotNeeded) {
+                    if error.code() != Some(types::ErrorCode::ElectionNotNeeded) {
                         let topic = topic.topic.to_string();
                         refused.push(Refused { topic, partition: result.partition_id, error });
                     }

@@ -4,11 +4,11 @@ use super::Admin;
 use crate::client::Lane;
 use crate::error::Error;
 use crate::metadata::{PartitionMetadata, TopicMetadata};
-use base::{ErrorCode, Uuid};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::wire::Records;
 use record::BatchView;
 use std::borrow::Cow;
+use types::{ErrorCode, Uuid};
 
 /// From this version on followers serve consumers (KIP-392), and up to the other topics go by name.
 const FOLLOWERS_FROM: i16 = 11;

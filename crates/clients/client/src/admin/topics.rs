@@ -3,7 +3,6 @@
 use super::Admin;
 use crate::error::Error;
 use crate::metadata::TopicMetadata;
-use base::Uuid;
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
@@ -12,6 +11,7 @@ use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteR
 use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::Uuid;
 
 /// A topic to be created.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -109,7 +109,7 @@ impl Admin {
                 response.responses.first().ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
             Error::check(&*what, result.error_code, result.error_message.as_deref())
         };
-        let unknown = |error: &Error| error.code() == Some(base::ErrorCode::UnknownTopicOrPartition);
+        let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
         self.client.with_retries_unless(&what, attempt, unknown).await?;
         self.client.forget_topic(name);
         Ok(())
@@ -152,7 +152,7 @@ impl Admin {
                 response.results.first().ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
             Error::check(&*what, result.error_code, result.error_message.as_deref())
         };
-        let unknown = |error: &Error| error.code() == Some(base::ErrorCode::UnknownTopicOrPartition);
+        let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
         self.client.with_retries_unless(&what, attempt, unknown).await
     }
 

@@ -5,7 +5,6 @@ use super::{Admin, ProducerDescription};
 use crate::client::Lane;
 use crate::coordinator::Coordinated;
 use crate::error::Error;
-use base::ErrorCode;
 use protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use protocol::messages::list_transactions_request::ListTransactionsRequest;
 use protocol::messages::write_txn_markers_request::{
@@ -13,6 +12,7 @@ use protocol::messages::write_txn_markers_request::{
 };
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::ErrorCode;
 
 /// A transactional id in a list.
 #[derive(Clone, Debug, PartialEq, Eq)]

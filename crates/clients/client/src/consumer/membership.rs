@@ -8,9 +8,8 @@ use super::members::Counted;
 use crate::client::{BACKOFF, Client, Lane, OwnLane};
 use crate::coordinator::Coordinated;
 use crate::error::Error;
-use base::ErrorCode;
-use group::embedded;
-use net::Channel;
+use group_coordinator::embedded;
+use network::Channel;
 use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
 use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
@@ -21,6 +20,7 @@ use protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestA
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Duration, Instant};
+use types::ErrorCode;
 
 const PROTOCOL_TYPE: &str = "consumer";
 /// The version of subscriptions and assignments that every client reads.

@@ -8,8 +8,7 @@
 use super::{ConsumerOptions, Isolation, Key, fetch, fetch_request, fetch_topics};
 use crate::client::Client;
 use crate::error::Error;
-use base::Uuid;
-use net::ResponseFrame;
+use network::ResponseFrame;
 use parking_lot::Mutex;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::PartitionData;
@@ -17,6 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::watch;
 use tokio::time::Duration;
+use types::Uuid;
 
 /// How long a broker may wait with its answer. A consumer that comes meanwhile asks by itself for so long.
 const ROUND: Duration = Duration::from_secs(5);

@@ -2,7 +2,7 @@
 
 use super::{ConsumerOptions, Isolation, Key};
 use crate::error::Error;
-use net::ResponseFrame;
+use network::ResponseFrame;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::PartitionData;
 use record::control::ControlType;

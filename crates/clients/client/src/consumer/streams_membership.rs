@@ -7,8 +7,7 @@ use super::GroupMetadata;
 use crate::client::{BACKOFF, Client, Lane};
 use crate::coordinator::Coordinated;
 use crate::error::Error;
-use base::ErrorCode;
-use net::Channel;
+use network::Channel;
 use protocol::messages::streams_group_heartbeat_request::{
     StreamsGroupHeartbeatRequest, TaskIds, TaskOffset, Topology,
 };
@@ -16,6 +15,7 @@ use protocol::messages::streams_group_heartbeat_response::{self as response, Str
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use tokio::time::{Duration, Instant};
+use types::ErrorCode;
 
 /// The epochs of a member that joins, and of one that leaves.
 const JOIN: i32 = 0;

@@ -1,12 +1,12 @@
 use super::*;
 use crate::testing::{Broker, Partition, State, TOPIC, with_broker};
-use base::{ProducerEpoch, ProducerId, Timestamp};
 use protocol::messages::fetch_response::AbortedTransaction;
 use record::control::{ControlType, EndTxnMarker};
 use record::{BatchBuilder, BatchOptions, Codec, Compression, NewRecord};
 use std::convert::Infallible;
 use std::ops::ControlFlow;
 use std::task::Poll;
+use types::{ProducerEpoch, ProducerId, Timestamp};
 
 fn batch(options: BatchOptions, values: &[&str]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(options);

@@ -4,7 +4,6 @@ use super::{Delivery, ProducerOptions};
 use crate::admin::ProducerDescription;
 use crate::error::Error;
 use crate::producer::partitioner::partition_for_key;
-use base::{ProducerEpoch, ProducerId};
 use parking_lot::Mutex;
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::cmp::Ordering;
@@ -12,6 +11,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 use tokio::sync::Notify;
 use tokio::time::Instant;
+use types::{ProducerEpoch, ProducerId};
 
 /// The fate of a batch.
 #[derive(Default)]
@@ -198,7 +198,7 @@ impl Accumulator {
             let limit = self.options.request_bytes_max;
             let what = format!("a record of {needed} bytes is over the limit of {limit} (max.request.size)");
             // The code that a broker would give, as in Java's producer.
-            return Err(Error::broker(what, base::ErrorCode::MessageTooLarge.code(), None));
+            return Err(Error::broker(what, types::ErrorCode::MessageTooLarge.code(), None));
         }
         if self.buffered > 0 && self.buffered + needed > self.options.buffer_bytes {
             return Ok(Appended::Full);

@@ -6,8 +6,7 @@ use super::{ProducerOptions, Shared};
 use crate::admin::{Admin, ProducerDescription};
 use crate::client::{BACKOFF, Client, Lane, OwnLane};
 use crate::error::Error;
-use base::{ErrorCode, Uuid};
-use net::{Channel, InFlight, ResponseFrame};
+use network::{Channel, InFlight, ResponseFrame};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
 use protocol::wire::Records;
@@ -17,6 +16,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio::time::{Duration, Instant};
+use types::{ErrorCode, Uuid};
 
 /// The first version whose topics go by id (KIP-516).
 const PRODUCE_BY_ID: i16 = 13;

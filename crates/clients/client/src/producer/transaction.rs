@@ -10,8 +10,7 @@ use crate::client::{Client, OwnLane};
 use crate::consumer::GroupMetadata;
 use crate::coordinator::Coordinated;
 use crate::error::Error;
-use base::{ProducerEpoch, ProducerId};
-use net::ResponseFrame;
+use network::ResponseFrame;
 use parking_lot::Mutex;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
@@ -25,6 +24,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use tokio::time::Duration;
+use types::{ProducerEpoch, ProducerId};
 
 /// The feature whose level decides on the protocol, and the level from which partitions join by themselves.
 const FEATURE: &str = "transaction.version";

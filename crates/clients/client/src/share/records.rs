@@ -2,7 +2,7 @@
 
 use super::Place;
 use crate::error::Error;
-use net::ResponseFrame;
+use network::ResponseFrame;
 use protocol::messages::share_fetch_request::ShareFetchRequest;
 use protocol::messages::share_fetch_response::PartitionData;
 use protocol::wire::Records;

@@ -1,7 +1,7 @@
 //! The broker's coordinators: they write down what they are asked, in words.
 
 use super::{Broker, Fault, encode};
-use net::Reply;
+use network::Reply;
 use protocol::ApiKey;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;

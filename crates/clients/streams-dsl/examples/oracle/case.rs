@@ -10,7 +10,7 @@
 use crate::functions::{Text, add, function, joined, number, predicate, reducer, shown, words};
 use serde_json::{Map, Value as Json, json};
 use std::time::Duration;
-use topology::{
+use thalweg_streams_dsl::{
     BranchedKStream, EmitStrategy, GlobalKTable, Headers, Invalid, JoinWindows, KGroupedStream, KGroupedTable, KStream,
     KTable, KeyValueStore, Materialized, Processor, ProcessorContext, Punctuation, PunctuationType, Record, Schedule,
     SessionWindowedKStream, SessionWindows, SlidingWindows, StreamsBuilder, Suppressed, TestDriver, TestRecord,
@@ -121,7 +121,7 @@ fn record(input: &Json) -> TestRecord {
     let bytes = |value: &Json| value.as_str().map(|text| text.as_bytes().to_vec());
     let header = |header: &Json| (header[0].as_str().unwrap_or_default().to_owned(), bytes(&header[1]));
     let headers = Headers(input[4].as_array().into_iter().flatten().map(header).collect());
-    let timestamp = base::Timestamp(input[3].as_i64().unwrap_or_default());
+    let timestamp = types::Timestamp(input[3].as_i64().unwrap_or_default());
     TestRecord { key: bytes(&input[1]), value: bytes(&input[2]), timestamp, headers }
 }
 
@@ -150,7 +150,7 @@ fn show(topic: &str, by: usize, record: &TestRecord, how: Option<&Shown>) -> Jso
             };
         }
     }
-    shown["ts"] = if record.timestamp == base::Timestamp::NONE { Json::Null } else { json!(record.timestamp.0) };
+    shown["ts"] = if record.timestamp == types::Timestamp::NONE { Json::Null } else { json!(record.timestamp.0) };
     if !record.headers.0.is_empty() {
         let headers = record.headers.0.iter().map(|(name, value)| json!([name, hex(value.as_deref())]));
         shown["h"] = headers.collect();
@@ -324,7 +324,7 @@ impl Processor<String, Text> for Numbering {
         &mut self,
         context: &mut ProcessorContext<'_, '_, Text, Text>,
         record: Record<'_, String, Text>,
-    ) -> Result<(), topology::Fault> {
+    ) -> Result<(), thalweg_streams_dsl::Fault> {
         let Some(key) = record.key else { return Ok(()) };
         let number = context.get(&self.seen, key)?.unwrap_or(0) + 1;
         context.put(&self.seen, key, Some(&number));
@@ -339,7 +339,7 @@ impl Processor<String, Text> for Numbering {
         &mut self,
         context: &mut ProcessorContext<'_, '_, Text, Text>,
         punctuation: Punctuation,
-    ) -> Result<(), topology::Fault> {
+    ) -> Result<(), thalweg_streams_dsl::Fault> {
         for (key, number) in context.all(&self.seen)? {
             context.forward(&Some(key), &Some(format!("{number}@{}", punctuation.time.0)))?;
         }

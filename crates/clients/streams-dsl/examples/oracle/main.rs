@@ -1,5 +1,5 @@
-//! `cargo run --release --example oracle -p topology < cases.jsonl`: what our engine makes of topologies and records
-//! that are given as JSON.
+//! `cargo run --release --example oracle -p thalweg-streams-dsl < cases.jsonl`: what our engine makes of topologies and
+//! records that are given as JSON.
 //!
 //! The same lines can be given to Kafka Streams' own test driver; `testdata/cases.jsonl` has some, and
 //! `testdata/answers.jsonl` what it said. `case.rs` explains the form.

@@ -10,8 +10,8 @@ mod process;
 mod restart;
 
 use std::time::Duration;
-use streams::topology::{Materialized, StreamsBuilder, TimeWindows};
-use streams::{App, Error, Guarantee, Options};
+use thalweg_streams::dsl::{Materialized, StreamsBuilder, TimeWindows};
+use thalweg_streams::{App, Error, Guarantee, Options};
 
 /// The records, the rows that they are joined with, and the results.
 const TOPICS: [&str; 3] = ["bench-in", "bench-table", "bench-out"];

@@ -7,7 +7,7 @@ use client::{
     ToSend,
 };
 use std::ops::{ControlFlow, Range};
-use streams::Error;
+use thalweg_streams::Error;
 use tokio::time::Instant;
 
 const KEYS: u64 = 100_000;

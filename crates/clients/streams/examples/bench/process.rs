@@ -3,7 +3,7 @@
 use client::{Admin, GroupLag, Isolation};
 use std::process::{Child, Command};
 use std::time::Duration;
-use streams::Error;
+use thalweg_streams::Error;
 
 /// Ticks of `/proc/PID/stat` in a second; Linux tells programs no other number.
 const TICKS: f64 = 100.0;

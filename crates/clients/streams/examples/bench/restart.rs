@@ -4,7 +4,7 @@ use crate::measure::{Results, fill, write};
 use crate::process::{Process, new_group};
 use crate::{ROWS, TOPICS};
 use client::{Admin, Client, ClientOptions, Isolation};
-use streams::Error;
+use thalweg_streams::Error;
 use tokio::time::Instant;
 
 pub(crate) async fn run(bootstrap: &str, rows: u64, command: &[&str]) -> Result<(), Error> {

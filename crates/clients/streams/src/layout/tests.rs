@@ -1,7 +1,7 @@
 use super::{Layout, TaskId};
 use crate::error::Error;
 use std::time::Duration;
-use topology::{JoinWindows, StreamsBuilder, TimeWindows, Topology};
+use streams_dsl::{JoinWindows, StreamsBuilder, TimeWindows, Topology};
 
 fn layout(counts: &[(&str, i32)], define: impl FnOnce(&StreamsBuilder)) -> Result<Vec<(String, i32, String)>, Error> {
     let topology = Topology::build("app", define).expect("a topology");

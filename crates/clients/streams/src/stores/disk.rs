@@ -12,7 +12,6 @@ use crate::assignor::Stored;
 use crate::error::Error;
 use crate::layout::TaskId;
 use crate::memory::Memory;
-use base::{Offset, Uuid};
 use budget::Budget;
 use fjall::config::PartitioningPolicy;
 use fjall::{Database, Keyspace, KeyspaceCreateOptions};
@@ -23,7 +22,8 @@ use std::ops::Bound;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use store::{DiskStore, Progress};
-use topology::{Changes, Scan, StateStore};
+use streams_dsl::{Changes, Scan, StateStore};
+use types::{Offset, Uuid};
 
 /// A database, which several applications may share.
 #[derive(Clone)]
@@ -184,7 +184,7 @@ fn read_task(name: &str) -> Option<TaskId> {
 #[cfg(test)]
 mod tests {
     use super::{Changes, Disk, Fault, Files, Memory, Offset, StateStore, Uuid};
-    use testing::Scratch;
+    use test_util::Scratch;
 
     /// Each store in turn gets twice as many bytes as all may keep in memory, and then rests.
     #[test]

@@ -1,12 +1,12 @@
 //! A store that its task writes, and that others read: it outlives the task, too.
 
-use base::Offset;
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use std::borrow::Cow;
 use std::collections::VecDeque;
 use std::ops::Bound;
 use std::sync::{Arc, Weak};
-use topology::{Changes, Row, Scan, StateStore};
+use streams_dsl::{Changes, Row, Scan, StateStore};
+use types::Offset;
 
 /// Rows that a scan reads at a time: few at first, since most scans end soon.
 const FIRST_ROWS: usize = 4;

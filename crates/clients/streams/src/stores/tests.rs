@@ -2,11 +2,11 @@
 
 use super::{Stores, TaskId};
 use crate::memory::Memory;
-use base::{Offset, Uuid};
 use std::collections::BTreeMap;
 use std::ops::Bound;
-use testing::Scratch;
-use topology::{Changes, StateStore};
+use streams_dsl::{Changes, StateStore};
+use test_util::Scratch;
+use types::{Offset, Uuid};
 
 const TASK: TaskId = TaskId { subtopology: 1, partition: 4 };
 const END: Offset = Offset(1_000_000);

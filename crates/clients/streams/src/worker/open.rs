@@ -7,11 +7,11 @@ use crate::assignor;
 use crate::error::Error;
 use crate::layout::TaskId;
 use crate::offset_metadata;
-use base::{Offset, PartitionId};
 use client::{Admin, Assignment, CommittedOffset, Isolation, Place, Start};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use topology::{StateStore, Task};
+use streams_dsl::{StateStore, Task};
+use types::{Offset, PartitionId};
 
 /// Stands for the end of a log in a request for offsets.
 const LATEST: i64 = -1;
@@ -124,7 +124,7 @@ impl Worker {
 
     fn open_stores(&self, id: TaskId, ends: &Ends) -> Result<BTreeMap<String, Box<dyn StateStore>>, Error> {
         let stores = &self.shared.layout.subtopologies[id.subtopology].stores;
-        let open = |store: &topology::Store| {
+        let open = |store: &streams_dsl::Store| {
             let changelog = &self.shared.topology.topics()[store.changelog];
             let end = ends.get(&(changelog.clone(), id.partition)).copied().unwrap_or_default();
             let opened = self.shared.stores.open(id, &store.name, self.shared.internal[changelog], end)?;

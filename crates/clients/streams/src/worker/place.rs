@@ -21,7 +21,6 @@ use super::{OTHERS_SESSION_LOOK, OTHERS_SESSION_MAX, REBALANCE_TIMEOUT, Shared, 
 use crate::error::Error;
 use crate::layout::TaskId;
 use crate::options::{GroupProtocol, Guarantee};
-use base::ErrorCode;
 use client::{
     Admin, Assignment, Client, GroupMember, GroupMetadata, Membership, MembershipOptions, Producer, StreamsMembership,
 };
@@ -31,6 +30,7 @@ use std::time::Duration;
 use tokio::sync::{Notify, watch};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
+use types::ErrorCode;
 
 /// How often, and after which pauses, a thread looks whether its own JoinGroup has arrived.
 const LOOKS: usize = 50;

@@ -5,14 +5,14 @@ use super::{Shared, Tasks, Worker, stopped};
 use crate::active_task::headers_of;
 use crate::error::Error;
 use crate::layout::TaskId;
-use base::Offset;
 use client::{Consumer, ConsumerOptions, Isolation, OutOfRange, PartitionRecords, Start};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use streams_dsl::Incoming;
 use tokio::sync::watch;
 use tokio::time::Instant;
-use topology::Incoming;
+use types::Offset;
 
 /// The changelogs that are behind, each with its end.
 type Behind = BTreeMap<(Arc<str>, i32), i64>;

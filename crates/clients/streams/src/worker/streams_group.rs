@@ -8,12 +8,12 @@ use super::{REBALANCE_TIMEOUT, Shared, Worker};
 use crate::error::Error;
 use crate::layout::{Layout, TaskId};
 use crate::options::{GroupProtocol, Options};
-use base::ErrorCode;
 use client::{StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask};
 use protocol::messages::streams_group_heartbeat_request as wire;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use topology::{Subtopology, Topology};
+use streams_dsl::{Subtopology, Topology};
+use types::ErrorCode;
 
 impl Worker {
     /// The thread's tasks in a streams group; `None` where it has to be in a classic group instead.

@@ -1,13 +1,13 @@
 //! Asking a broker which versions it serves (KIP-35), also one that does not know the version we ask in (KIP-511).
 
 use super::{Channel, ChannelError};
-use base::ErrorCode;
 use protocol::ApiKey;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::messages::api_versions_response::ApiVersionsResponse;
 use protocol::wire::{Decode, Reader};
 use std::borrow::Cow;
 use std::sync::Arc;
+use types::ErrorCode;
 
 /// The versions of one API that a broker serves.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

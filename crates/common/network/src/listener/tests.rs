@@ -72,7 +72,7 @@ impl Service for Script {
     type Session = ();
 
     fn connected(&self, peer: &Peer) {
-        let subject = peer.certificate.as_ref().and_then(|certificate| security::subject(certificate));
+        let subject = peer.certificate.as_ref().and_then(|certificate| auth::subject(certificate));
         self.subjects.borrow_mut().push(subject);
     }
 

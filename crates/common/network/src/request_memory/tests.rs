@@ -1,7 +1,7 @@
 use super::*;
-use base::SeededRng;
 use std::sync::atomic::AtomicBool;
 use std::task::Wake;
+use types::SeededRng;
 
 /// Whether a task was woken.
 #[derive(Default)]

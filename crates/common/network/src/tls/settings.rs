@@ -1,13 +1,13 @@
 //! Kafka's `ssl.*` configs, and what rustls makes of them.
 
 use super::trust::{ClientCheck, ServerCheck};
+use auth::{KeyEntry, KeyStore, Secret, StoreKind};
 use rustls::crypto::ring::kx_group::{SECP256R1, SECP384R1, X25519};
 use rustls::crypto::{CryptoProvider, SupportedKxGroup, ring};
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::server::WebPkiClientVerifier;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, NamedGroup, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
-use security::{KeyEntry, KeyStore, Secret, StoreKind};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -159,7 +159,7 @@ impl TlsSettings {
         let trusted: Vec<CertificateDer<'static>> =
             loaded.certificates.into_iter().chain(of_keys).map(CertificateDer::from).collect();
         for certificate in &trusted {
-            let name = || security::subject(certificate).unwrap_or_default();
+            let name = || auth::subject(certificate).unwrap_or_default();
             let added = roots.add(certificate.clone());
             added.map_err(|error| store.wrong(&format!("its certificate `{}`: {error}", name())))?;
         }

@@ -16,7 +16,7 @@ impl Message for AddOffsetsToTxnRequest<'_> {
 impl Request for AddOffsetsToTxnRequest<'_> {
     const KEY: ApiKey = ApiKey::AddOffsetsToTxn;
     type Response<'r> = super::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -59,7 +59,7 @@ impl Response for AddOffsetsToTxnResponse {
 }
 
 impl crate::wire::Refusing for AddOffsetsToTxnResponse {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

@@ -16,7 +16,7 @@ impl Message for AddPartitionsToTxnRequest<'_> {
 impl Request for AddPartitionsToTxnRequest<'_> {
     const KEY: ApiKey = ApiKey::AddPartitionsToTxn;
     type Response<'r> = super::add_partitions_to_txn_response::AddPartitionsToTxnResponse<'r>;
-    fn refused(&self, version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::add_partitions_to_txn_response::AddPartitionsToTxnResponse::default();
         if version >= 4 {
             response.error_code = refusal.code.code();

@@ -82,7 +82,7 @@ impl AddRaftVoterResponse<'_> {
 }
 
 impl crate::wire::Refusing for AddRaftVoterResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response.error_message = Some(refusal.message.clone());

@@ -15,7 +15,7 @@ impl Message for AllocateProducerIdsRequest {
 impl Request for AllocateProducerIdsRequest {
     const KEY: ApiKey = ApiKey::AllocateProducerIds;
     type Response<'r> = super::allocate_producer_ids_response::AllocateProducerIdsResponse;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -16,7 +16,7 @@ impl Message for AlterClientQuotasRequest<'_> {
 impl Request for AlterClientQuotasRequest<'_> {
     const KEY: ApiKey = ApiKey::AlterClientQuotas;
     type Response<'r> = super::alter_client_quotas_response::AlterClientQuotasResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::alter_client_quotas_response::AlterClientQuotasResponse::default();
         response.entries = self
             .entries

@@ -16,7 +16,7 @@ impl Message for AlterConfigsRequest<'_> {
 impl Request for AlterConfigsRequest<'_> {
     const KEY: ApiKey = ApiKey::AlterConfigs;
     type Response<'r> = super::alter_configs_response::AlterConfigsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::alter_configs_response::AlterConfigsResponse::default();
         response.responses = self
             .resources

@@ -16,7 +16,7 @@ impl Message for AlterPartitionReassignmentsRequest<'_> {
 impl Request for AlterPartitionReassignmentsRequest<'_> {
     const KEY: ApiKey = ApiKey::AlterPartitionReassignments;
     type Response<'r> = super::alter_partition_reassignments_response::AlterPartitionReassignmentsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -4,7 +4,7 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
+use types::Uuid;
 
 impl Message for AlterPartitionRequest {
     const NAME: &'static str = "AlterPartitionRequest";
@@ -16,7 +16,7 @@ impl Message for AlterPartitionRequest {
 impl Request for AlterPartitionRequest {
     const KEY: ApiKey = ApiKey::AlterPartition;
     type Response<'r> = super::alter_partition_response::AlterPartitionResponse;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

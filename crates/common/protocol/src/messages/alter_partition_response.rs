@@ -3,7 +3,7 @@
 use crate::wire::Response;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
+use types::Uuid;
 
 impl Message for AlterPartitionResponse {
     const NAME: &'static str = "AlterPartitionResponse";
@@ -151,7 +151,7 @@ impl PartitionData {
 }
 
 impl crate::wire::Refusing for AlterPartitionResponse {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

@@ -16,7 +16,7 @@ impl Message for AlterReplicaLogDirsRequest<'_> {
 impl Request for AlterReplicaLogDirsRequest<'_> {
     const KEY: ApiKey = ApiKey::AlterReplicaLogDirs;
     type Response<'r> = super::alter_replica_log_dirs_response::AlterReplicaLogDirsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::alter_replica_log_dirs_response::AlterReplicaLogDirsResponse::default();
         response.results = self
             .dirs

@@ -16,7 +16,7 @@ impl Message for AlterShareGroupOffsetsRequest<'_> {
 impl Request for AlterShareGroupOffsetsRequest<'_> {
     const KEY: ApiKey = ApiKey::AlterShareGroupOffsets;
     type Response<'r> = super::alter_share_group_offsets_response::AlterShareGroupOffsetsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -3,8 +3,8 @@
 use crate::wire::Response;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for AlterShareGroupOffsetsResponse<'_> {
     const NAME: &'static str = "AlterShareGroupOffsetsResponse";
@@ -187,7 +187,7 @@ impl AlterShareGroupOffsetsResponsePartition<'_> {
 }
 
 impl crate::wire::Refusing for AlterShareGroupOffsetsResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response.error_message = Some(refusal.message.clone());

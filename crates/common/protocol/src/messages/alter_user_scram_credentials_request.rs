@@ -16,7 +16,7 @@ impl Message for AlterUserScramCredentialsRequest<'_> {
 impl Request for AlterUserScramCredentialsRequest<'_> {
     const KEY: ApiKey = ApiKey::AlterUserScramCredentials;
     type Response<'r> = super::alter_user_scram_credentials_response::AlterUserScramCredentialsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::alter_user_scram_credentials_response::AlterUserScramCredentialsResponse::default();
         response.results = self
             .deletions

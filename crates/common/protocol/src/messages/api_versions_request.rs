@@ -16,7 +16,7 @@ impl Message for ApiVersionsRequest<'_> {
 impl Request for ApiVersionsRequest<'_> {
     const KEY: ApiKey = ApiKey::ApiVersions;
     type Response<'r> = super::api_versions_response::ApiVersionsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -319,7 +319,7 @@ impl FinalizedFeatureKey<'_> {
 }
 
 impl crate::wire::Refusing for ApiVersionsResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

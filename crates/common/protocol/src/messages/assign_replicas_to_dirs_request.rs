@@ -4,7 +4,7 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
+use types::Uuid;
 
 impl Message for AssignReplicasToDirsRequest {
     const NAME: &'static str = "AssignReplicasToDirsRequest";
@@ -16,7 +16,7 @@ impl Message for AssignReplicasToDirsRequest {
 impl Request for AssignReplicasToDirsRequest {
     const KEY: ApiKey = ApiKey::AssignReplicasToDirs;
     type Response<'r> = super::assign_replicas_to_dirs_response::AssignReplicasToDirsResponse;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for BeginQuorumEpochRequest<'_> {
     const NAME: &'static str = "BeginQuorumEpochRequest";
@@ -17,7 +17,7 @@ impl Message for BeginQuorumEpochRequest<'_> {
 impl Request for BeginQuorumEpochRequest<'_> {
     const KEY: ApiKey = ApiKey::BeginQuorumEpoch;
     type Response<'r> = super::begin_quorum_epoch_response::BeginQuorumEpochResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -75,7 +75,7 @@ impl Response for BrokerHeartbeatResponse {
 }
 
 impl crate::wire::Refusing for BrokerHeartbeatResponse {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

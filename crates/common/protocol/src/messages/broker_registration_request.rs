@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for BrokerRegistrationRequest<'_> {
     const NAME: &'static str = "BrokerRegistrationRequest";
@@ -17,7 +17,7 @@ impl Message for BrokerRegistrationRequest<'_> {
 impl Request for BrokerRegistrationRequest<'_> {
     const KEY: ApiKey = ApiKey::BrokerRegistration;
     type Response<'r> = super::broker_registration_response::BrokerRegistrationResponse;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -16,7 +16,7 @@ impl Message for ConsumerGroupDescribeRequest<'_> {
 impl Request for ConsumerGroupDescribeRequest<'_> {
     const KEY: ApiKey = ApiKey::ConsumerGroupDescribe;
     type Response<'r> = super::consumer_group_describe_response::ConsumerGroupDescribeResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::consumer_group_describe_response::ConsumerGroupDescribeResponse::default();
         response.groups = self
             .group_ids

@@ -16,7 +16,7 @@ impl Message for CreateAclsRequest<'_> {
 impl Request for CreateAclsRequest<'_> {
     const KEY: ApiKey = ApiKey::CreateAcls;
     type Response<'r> = super::create_acls_response::CreateAclsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::create_acls_response::CreateAclsResponse::default();
         response.results = self
             .creations

@@ -16,7 +16,7 @@ impl Message for CreateDelegationTokenRequest<'_> {
 impl Request for CreateDelegationTokenRequest<'_> {
     const KEY: ApiKey = ApiKey::CreateDelegationToken;
     type Response<'r> = super::create_delegation_token_response::CreateDelegationTokenResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

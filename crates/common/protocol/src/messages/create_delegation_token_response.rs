@@ -133,7 +133,7 @@ impl CreateDelegationTokenResponse<'_> {
 }
 
 impl crate::wire::Refusing for CreateDelegationTokenResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

@@ -16,7 +16,7 @@ impl Message for CreatePartitionsRequest<'_> {
 impl Request for CreatePartitionsRequest<'_> {
     const KEY: ApiKey = ApiKey::CreatePartitions;
     type Response<'r> = super::create_partitions_response::CreatePartitionsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::create_partitions_response::CreatePartitionsResponse::default();
         response.results = self
             .topics

@@ -16,7 +16,7 @@ impl Message for CreateTopicsRequest<'_> {
 impl Request for CreateTopicsRequest<'_> {
     const KEY: ApiKey = ApiKey::CreateTopics;
     type Response<'r> = super::create_topics_response::CreateTopicsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::create_topics_response::CreateTopicsResponse::default();
         response.topics = self
             .topics

@@ -16,7 +16,7 @@ impl Message for DeleteAclsRequest<'_> {
 impl Request for DeleteAclsRequest<'_> {
     const KEY: ApiKey = ApiKey::DeleteAcls;
     type Response<'r> = super::delete_acls_response::DeleteAclsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::delete_acls_response::DeleteAclsResponse::default();
         response.filter_results = self
             .filters

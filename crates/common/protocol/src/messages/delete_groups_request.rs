@@ -16,7 +16,7 @@ impl Message for DeleteGroupsRequest<'_> {
 impl Request for DeleteGroupsRequest<'_> {
     const KEY: ApiKey = ApiKey::DeleteGroups;
     type Response<'r> = super::delete_groups_response::DeleteGroupsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::delete_groups_response::DeleteGroupsResponse::default();
         response.results = self
             .groups_names

@@ -16,7 +16,7 @@ impl Message for DeleteRecordsRequest<'_> {
 impl Request for DeleteRecordsRequest<'_> {
     const KEY: ApiKey = ApiKey::DeleteRecords;
     type Response<'r> = super::delete_records_response::DeleteRecordsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::delete_records_response::DeleteRecordsResponse::default();
         response.topics = self
             .topics

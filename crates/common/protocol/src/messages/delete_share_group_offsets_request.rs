@@ -16,7 +16,7 @@ impl Message for DeleteShareGroupOffsetsRequest<'_> {
 impl Request for DeleteShareGroupOffsetsRequest<'_> {
     const KEY: ApiKey = ApiKey::DeleteShareGroupOffsets;
     type Response<'r> = super::delete_share_group_offsets_response::DeleteShareGroupOffsetsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -3,8 +3,8 @@
 use crate::wire::Response;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for DeleteShareGroupOffsetsResponse<'_> {
     const NAME: &'static str = "DeleteShareGroupOffsetsResponse";
@@ -135,7 +135,7 @@ impl DeleteShareGroupOffsetsResponseTopic<'_> {
 }
 
 impl crate::wire::Refusing for DeleteShareGroupOffsetsResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response.error_message = Some(refusal.message.clone());

@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for DeleteShareGroupStateRequest<'_> {
     const NAME: &'static str = "DeleteShareGroupStateRequest";
@@ -17,7 +17,7 @@ impl Message for DeleteShareGroupStateRequest<'_> {
 impl Request for DeleteShareGroupStateRequest<'_> {
     const KEY: ApiKey = ApiKey::DeleteShareGroupState;
     type Response<'r> = super::delete_share_group_state_response::DeleteShareGroupStateResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::delete_share_group_state_response::DeleteShareGroupStateResponse::default();
         response.results = self
             .topics

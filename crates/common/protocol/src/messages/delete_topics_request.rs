@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for DeleteTopicsRequest<'_> {
     const NAME: &'static str = "DeleteTopicsRequest";
@@ -17,7 +17,7 @@ impl Message for DeleteTopicsRequest<'_> {
 impl Request for DeleteTopicsRequest<'_> {
     const KEY: ApiKey = ApiKey::DeleteTopics;
     type Response<'r> = super::delete_topics_response::DeleteTopicsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::delete_topics_response::DeleteTopicsResponse::default();
         response.responses = self
             .topics

@@ -16,7 +16,7 @@ impl Message for DescribeAclsRequest<'_> {
 impl Request for DescribeAclsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeAcls;
     type Response<'r> = super::describe_acls_response::DescribeAclsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -16,7 +16,7 @@ impl Message for DescribeClientQuotasRequest<'_> {
 impl Request for DescribeClientQuotasRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeClientQuotas;
     type Response<'r> = super::describe_client_quotas_response::DescribeClientQuotasResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

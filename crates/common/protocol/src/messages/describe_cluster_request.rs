@@ -15,7 +15,7 @@ impl Message for DescribeClusterRequest {
 impl Request for DescribeClusterRequest {
     const KEY: ApiKey = ApiKey::DescribeCluster;
     type Response<'r> = super::describe_cluster_response::DescribeClusterResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

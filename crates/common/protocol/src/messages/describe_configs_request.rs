@@ -16,7 +16,7 @@ impl Message for DescribeConfigsRequest<'_> {
 impl Request for DescribeConfigsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeConfigs;
     type Response<'r> = super::describe_configs_response::DescribeConfigsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::describe_configs_response::DescribeConfigsResponse::default();
         response.results = self
             .resources

@@ -16,7 +16,7 @@ impl Message for DescribeDelegationTokenRequest<'_> {
 impl Request for DescribeDelegationTokenRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeDelegationToken;
     type Response<'r> = super::describe_delegation_token_response::DescribeDelegationTokenResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -233,7 +233,7 @@ impl DescribedDelegationTokenRenewer<'_> {
 }
 
 impl crate::wire::Refusing for DescribeDelegationTokenResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

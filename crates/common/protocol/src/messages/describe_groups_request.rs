@@ -16,7 +16,7 @@ impl Message for DescribeGroupsRequest<'_> {
 impl Request for DescribeGroupsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeGroups;
     type Response<'r> = super::describe_groups_response::DescribeGroupsResponse<'r>;
-    fn refused(&self, version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::describe_groups_response::DescribeGroupsResponse::default();
         response.groups = self
             .groups

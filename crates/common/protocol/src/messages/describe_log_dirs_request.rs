@@ -16,7 +16,7 @@ impl Message for DescribeLogDirsRequest<'_> {
 impl Request for DescribeLogDirsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeLogDirs;
     type Response<'r> = super::describe_log_dirs_response::DescribeLogDirsResponse<'r>;
-    fn refused(&self, version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::describe_log_dirs_response::DescribeLogDirsResponse::default();
         if version >= 3 {
             response.error_code = refusal.code.code();

@@ -16,7 +16,7 @@ impl Message for DescribeProducersRequest<'_> {
 impl Request for DescribeProducersRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeProducers;
     type Response<'r> = super::describe_producers_response::DescribeProducersResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::describe_producers_response::DescribeProducersResponse::default();
         response.topics = self
             .topics

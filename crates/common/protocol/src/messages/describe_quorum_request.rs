@@ -16,7 +16,7 @@ impl Message for DescribeQuorumRequest<'_> {
 impl Request for DescribeQuorumRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeQuorum;
     type Response<'r> = super::describe_quorum_response::DescribeQuorumResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -16,7 +16,7 @@ impl Message for DescribeShareGroupOffsetsRequest<'_> {
 impl Request for DescribeShareGroupOffsetsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeShareGroupOffsets;
     type Response<'r> = super::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::describe_share_group_offsets_response::DescribeShareGroupOffsetsResponse::default();
         response.groups = self
             .groups

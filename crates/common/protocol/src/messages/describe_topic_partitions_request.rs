@@ -16,7 +16,7 @@ impl Message for DescribeTopicPartitionsRequest<'_> {
 impl Request for DescribeTopicPartitionsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeTopicPartitions;
     type Response<'r> = super::describe_topic_partitions_response::DescribeTopicPartitionsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::describe_topic_partitions_response::DescribeTopicPartitionsResponse::default();
         response.topics = self
             .topics

@@ -16,7 +16,7 @@ impl Message for DescribeTransactionsRequest<'_> {
 impl Request for DescribeTransactionsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeTransactions;
     type Response<'r> = super::describe_transactions_response::DescribeTransactionsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::describe_transactions_response::DescribeTransactionsResponse::default();
         response.transaction_states = self
             .transactional_ids

@@ -16,7 +16,7 @@ impl Message for DescribeUserScramCredentialsRequest<'_> {
 impl Request for DescribeUserScramCredentialsRequest<'_> {
     const KEY: ApiKey = ApiKey::DescribeUserScramCredentials;
     type Response<'r> = super::describe_user_scram_credentials_response::DescribeUserScramCredentialsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

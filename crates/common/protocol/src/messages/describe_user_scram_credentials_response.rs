@@ -189,7 +189,7 @@ impl Encode for CredentialInfo {
 }
 
 impl crate::wire::Refusing for DescribeUserScramCredentialsResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response.error_message = Some(refusal.message.clone());

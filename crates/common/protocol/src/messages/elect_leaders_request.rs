@@ -16,7 +16,7 @@ impl Message for ElectLeadersRequest<'_> {
 impl Request for ElectLeadersRequest<'_> {
     const KEY: ApiKey = ApiKey::ElectLeaders;
     type Response<'r> = super::elect_leaders_response::ElectLeadersResponse<'r>;
-    fn refused(&self, version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::elect_leaders_response::ElectLeadersResponse::default();
         if version >= 1 {
             response.error_code = refusal.code.code();

@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for EndQuorumEpochRequest<'_> {
     const NAME: &'static str = "EndQuorumEpochRequest";
@@ -17,7 +17,7 @@ impl Message for EndQuorumEpochRequest<'_> {
 impl Request for EndQuorumEpochRequest<'_> {
     const KEY: ApiKey = ApiKey::EndQuorumEpoch;
     type Response<'r> = super::end_quorum_epoch_response::EndQuorumEpochResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

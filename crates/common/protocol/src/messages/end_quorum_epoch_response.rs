@@ -264,7 +264,7 @@ impl NodeEndpoint<'_> {
 }
 
 impl crate::wire::Refusing for EndQuorumEpochResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

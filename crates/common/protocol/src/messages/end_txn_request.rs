@@ -16,7 +16,7 @@ impl Message for EndTxnRequest<'_> {
 impl Request for EndTxnRequest<'_> {
     const KEY: ApiKey = ApiKey::EndTxn;
     type Response<'r> = super::end_txn_response::EndTxnResponse;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -87,7 +87,7 @@ impl Response for EndTxnResponse {
 }
 
 impl crate::wire::Refusing for EndTxnResponse {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

@@ -16,7 +16,7 @@ impl Message for EnvelopeRequest<'_> {
 impl Request for EnvelopeRequest<'_> {
     const KEY: ApiKey = ApiKey::Envelope;
     type Response<'r> = super::envelope_response::EnvelopeResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

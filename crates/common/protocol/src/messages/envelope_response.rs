@@ -67,7 +67,7 @@ impl EnvelopeResponse<'_> {
 }
 
 impl crate::wire::Refusing for EnvelopeResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

@@ -16,7 +16,7 @@ impl Message for ExpireDelegationTokenRequest<'_> {
 impl Request for ExpireDelegationTokenRequest<'_> {
     const KEY: ApiKey = ApiKey::ExpireDelegationToken;
     type Response<'r> = super::expire_delegation_token_response::ExpireDelegationTokenResponse;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -62,7 +62,7 @@ impl Response for ExpireDelegationTokenResponse {
 }
 
 impl crate::wire::Refusing for ExpireDelegationTokenResponse {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

@@ -5,8 +5,8 @@ use crate::wire::LengthSink;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for FetchRequest<'_> {
     const NAME: &'static str = "FetchRequest";
@@ -18,7 +18,7 @@ impl Message for FetchRequest<'_> {
 impl Request for FetchRequest<'_> {
     const KEY: ApiKey = ApiKey::Fetch;
     type Response<'r> = super::fetch_response::FetchResponse<'r>;
-    fn refused(&self, version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::fetch_response::FetchResponse::default();
         if version >= 7 {
             response.error_code = refusal.code.code();

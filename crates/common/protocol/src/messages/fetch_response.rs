@@ -5,8 +5,8 @@ use crate::wire::Records;
 use crate::wire::Response;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for FetchResponse<'_> {
     const NAME: &'static str = "FetchResponse";

@@ -5,8 +5,8 @@ use crate::wire::LengthSink;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for FetchSnapshotRequest<'_> {
     const NAME: &'static str = "FetchSnapshotRequest";
@@ -18,7 +18,7 @@ impl Message for FetchSnapshotRequest<'_> {
 impl Request for FetchSnapshotRequest<'_> {
     const KEY: ApiKey = ApiKey::FetchSnapshot;
     type Response<'r> = super::fetch_snapshot_response::FetchSnapshotResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -16,7 +16,7 @@ impl Message for FindCoordinatorRequest<'_> {
 impl Request for FindCoordinatorRequest<'_> {
     const KEY: ApiKey = ApiKey::FindCoordinator;
     type Response<'r> = super::find_coordinator_response::FindCoordinatorResponse<'r>;
-    fn refused(&self, version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::find_coordinator_response::FindCoordinatorResponse::default();
         if version <= 3 {
             response.error_code = refusal.code.code();

@@ -3,8 +3,8 @@
 use crate::wire::Response;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for GetTelemetrySubscriptionsResponse<'_> {
     const NAME: &'static str = "GetTelemetrySubscriptionsResponse";
@@ -106,7 +106,7 @@ impl GetTelemetrySubscriptionsResponse<'_> {
 }
 
 impl crate::wire::Refusing for GetTelemetrySubscriptionsResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

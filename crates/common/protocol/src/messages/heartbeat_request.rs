@@ -16,7 +16,7 @@ impl Message for HeartbeatRequest<'_> {
 impl Request for HeartbeatRequest<'_> {
     const KEY: ApiKey = ApiKey::Heartbeat;
     type Response<'r> = super::heartbeat_response::HeartbeatResponse;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -64,7 +64,7 @@ impl Response for HeartbeatResponse {
 }
 
 impl crate::wire::Refusing for HeartbeatResponse {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

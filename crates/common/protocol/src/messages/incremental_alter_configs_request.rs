@@ -16,7 +16,7 @@ impl Message for IncrementalAlterConfigsRequest<'_> {
 impl Request for IncrementalAlterConfigsRequest<'_> {
     const KEY: ApiKey = ApiKey::IncrementalAlterConfigs;
     type Response<'r> = super::incremental_alter_configs_response::IncrementalAlterConfigsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::incremental_alter_configs_response::IncrementalAlterConfigsResponse::default();
         response.responses = self
             .resources

@@ -16,7 +16,7 @@ impl Message for InitProducerIdRequest<'_> {
 impl Request for InitProducerIdRequest<'_> {
     const KEY: ApiKey = ApiKey::InitProducerId;
     type Response<'r> = super::init_producer_id_response::InitProducerIdResponse;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -109,7 +109,7 @@ impl Response for InitProducerIdResponse {
 }
 
 impl crate::wire::Refusing for InitProducerIdResponse {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response.producer_epoch = -1;

@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for InitializeShareGroupStateRequest<'_> {
     const NAME: &'static str = "InitializeShareGroupStateRequest";
@@ -17,7 +17,7 @@ impl Message for InitializeShareGroupStateRequest<'_> {
 impl Request for InitializeShareGroupStateRequest<'_> {
     const KEY: ApiKey = ApiKey::InitializeShareGroupState;
     type Response<'r> = super::initialize_share_group_state_response::InitializeShareGroupStateResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::initialize_share_group_state_response::InitializeShareGroupStateResponse::default();
         response.results = self
             .topics

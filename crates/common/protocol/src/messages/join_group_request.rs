@@ -16,7 +16,7 @@ impl Message for JoinGroupRequest<'_> {
 impl Request for JoinGroupRequest<'_> {
     const KEY: ApiKey = ApiKey::JoinGroup;
     type Response<'r> = super::join_group_response::JoinGroupResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -200,7 +200,7 @@ impl JoinGroupResponseMember<'_> {
 }
 
 impl crate::wire::Refusing for JoinGroupResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

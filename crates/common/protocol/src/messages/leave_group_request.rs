@@ -16,7 +16,7 @@ impl Message for LeaveGroupRequest<'_> {
 impl Request for LeaveGroupRequest<'_> {
     const KEY: ApiKey = ApiKey::LeaveGroup;
     type Response<'r> = super::leave_group_response::LeaveGroupResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

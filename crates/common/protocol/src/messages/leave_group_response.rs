@@ -163,7 +163,7 @@ impl MemberResponse<'_> {
 }
 
 impl crate::wire::Refusing for LeaveGroupResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

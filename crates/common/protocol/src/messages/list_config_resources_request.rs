@@ -15,7 +15,7 @@ impl Message for ListConfigResourcesRequest {
 impl Request for ListConfigResourcesRequest {
     const KEY: ApiKey = ApiKey::ListConfigResources;
     type Response<'r> = super::list_config_resources_response::ListConfigResourcesResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

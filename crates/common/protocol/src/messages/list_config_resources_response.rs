@@ -126,7 +126,7 @@ impl ConfigResource<'_> {
 }
 
 impl crate::wire::Refusing for ListConfigResourcesResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

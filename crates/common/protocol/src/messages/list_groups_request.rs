@@ -16,7 +16,7 @@ impl Message for ListGroupsRequest<'_> {
 impl Request for ListGroupsRequest<'_> {
     const KEY: ApiKey = ApiKey::ListGroups;
     type Response<'r> = super::list_groups_response::ListGroupsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

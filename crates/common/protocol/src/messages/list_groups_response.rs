@@ -150,7 +150,7 @@ impl ListedGroup<'_> {
 }
 
 impl crate::wire::Refusing for ListGroupsResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

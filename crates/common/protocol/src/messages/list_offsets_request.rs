@@ -16,7 +16,7 @@ impl Message for ListOffsetsRequest<'_> {
 impl Request for ListOffsetsRequest<'_> {
     const KEY: ApiKey = ApiKey::ListOffsets;
     type Response<'r> = super::list_offsets_response::ListOffsetsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::list_offsets_response::ListOffsetsResponse::default();
         response.topics = self
             .topics

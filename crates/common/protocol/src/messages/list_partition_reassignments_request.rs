@@ -16,7 +16,7 @@ impl Message for ListPartitionReassignmentsRequest<'_> {
 impl Request for ListPartitionReassignmentsRequest<'_> {
     const KEY: ApiKey = ApiKey::ListPartitionReassignments;
     type Response<'r> = super::list_partition_reassignments_response::ListPartitionReassignmentsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

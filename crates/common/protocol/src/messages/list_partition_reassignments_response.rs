@@ -177,7 +177,7 @@ impl Encode for OngoingPartitionReassignment {
 }
 
 impl crate::wire::Refusing for ListPartitionReassignmentsResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response.error_message = Some(refusal.message.clone());

@@ -16,7 +16,7 @@ impl Message for ListTransactionsRequest<'_> {
 impl Request for ListTransactionsRequest<'_> {
     const KEY: ApiKey = ApiKey::ListTransactions;
     type Response<'r> = super::list_transactions_response::ListTransactionsResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

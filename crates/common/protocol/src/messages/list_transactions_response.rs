@@ -130,7 +130,7 @@ impl TransactionState<'_> {
 }
 
 impl crate::wire::Refusing for ListTransactionsResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for MetadataRequest<'_> {
     const NAME: &'static str = "MetadataRequest";
@@ -17,7 +17,7 @@ impl Message for MetadataRequest<'_> {
 impl Request for MetadataRequest<'_> {
     const KEY: ApiKey = ApiKey::Metadata;
     type Response<'r> = super::metadata_response::MetadataResponse<'r>;
-    fn refused(&self, version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::metadata_response::MetadataResponse::default();
         if version >= 13 {
             response.error_code = refusal.code.code();

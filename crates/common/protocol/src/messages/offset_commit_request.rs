@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for OffsetCommitRequest<'_> {
     const NAME: &'static str = "OffsetCommitRequest";
@@ -17,7 +17,7 @@ impl Message for OffsetCommitRequest<'_> {
 impl Request for OffsetCommitRequest<'_> {
     const KEY: ApiKey = ApiKey::OffsetCommit;
     type Response<'r> = super::offset_commit_response::OffsetCommitResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::offset_commit_response::OffsetCommitResponse::default();
         response.topics = self
             .topics

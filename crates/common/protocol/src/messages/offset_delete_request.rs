@@ -15,7 +15,7 @@ impl Message for OffsetDeleteRequest<'_> {
 impl Request for OffsetDeleteRequest<'_> {
     const KEY: ApiKey = ApiKey::OffsetDelete;
     type Response<'r> = super::offset_delete_response::OffsetDeleteResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

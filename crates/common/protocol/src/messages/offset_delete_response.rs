@@ -148,7 +148,7 @@ impl OffsetDeleteResponsePartition {
 }
 
 impl crate::wire::Refusing for OffsetDeleteResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for OffsetFetchRequest<'_> {
     const NAME: &'static str = "OffsetFetchRequest";
@@ -17,7 +17,7 @@ impl Message for OffsetFetchRequest<'_> {
 impl Request for OffsetFetchRequest<'_> {
     const KEY: ApiKey = ApiKey::OffsetFetch;
     type Response<'r> = super::offset_fetch_response::OffsetFetchResponse<'r>;
-    fn refused(&self, version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::offset_fetch_response::OffsetFetchResponse::default();
         if (2..=7).contains(&version) {
             response.error_code = refusal.code.code();

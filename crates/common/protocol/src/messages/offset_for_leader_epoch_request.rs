@@ -16,7 +16,7 @@ impl Message for OffsetForLeaderEpochRequest<'_> {
 impl Request for OffsetForLeaderEpochRequest<'_> {
     const KEY: ApiKey = ApiKey::OffsetForLeaderEpoch;
     type Response<'r> = super::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::offset_for_leader_epoch_response::OffsetForLeaderEpochResponse::default();
         response.topics = self
             .topics

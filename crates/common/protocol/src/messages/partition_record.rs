@@ -3,7 +3,7 @@
 use crate::wire::LengthSink;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
+use types::Uuid;
 
 impl Message for PartitionRecord {
     const NAME: &'static str = "PartitionRecord";

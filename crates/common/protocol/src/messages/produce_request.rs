@@ -5,8 +5,8 @@ use crate::wire::Records;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for ProduceRequest<'_> {
     const NAME: &'static str = "ProduceRequest";
@@ -18,7 +18,7 @@ impl Message for ProduceRequest<'_> {
 impl Request for ProduceRequest<'_> {
     const KEY: ApiKey = ApiKey::Produce;
     type Response<'r> = super::produce_response::ProduceResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::produce_response::ProduceResponse::default();
         response.responses = self
             .topic_data

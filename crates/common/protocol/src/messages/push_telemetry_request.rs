@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for PushTelemetryRequest<'_> {
     const NAME: &'static str = "PushTelemetryRequest";
@@ -17,7 +17,7 @@ impl Message for PushTelemetryRequest<'_> {
 impl Request for PushTelemetryRequest<'_> {
     const KEY: ApiKey = ApiKey::PushTelemetry;
     type Response<'r> = super::push_telemetry_response::PushTelemetryResponse;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

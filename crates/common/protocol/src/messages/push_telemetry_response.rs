@@ -53,7 +53,7 @@ impl Response for PushTelemetryResponse {
 }
 
 impl crate::wire::Refusing for PushTelemetryResponse {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for ReadShareGroupStateRequest<'_> {
     const NAME: &'static str = "ReadShareGroupStateRequest";
@@ -17,7 +17,7 @@ impl Message for ReadShareGroupStateRequest<'_> {
 impl Request for ReadShareGroupStateRequest<'_> {
     const KEY: ApiKey = ApiKey::ReadShareGroupState;
     type Response<'r> = super::read_share_group_state_response::ReadShareGroupStateResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::read_share_group_state_response::ReadShareGroupStateResponse::default();
         response.results = self
             .topics

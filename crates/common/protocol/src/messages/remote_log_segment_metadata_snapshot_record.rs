@@ -3,8 +3,8 @@
 use crate::wire::LengthSink;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for RemoteLogSegmentMetadataSnapshotRecord<'_> {
     const NAME: &'static str = "RemoteLogSegmentMetadataSnapshotRecord";

@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for RemoveRaftVoterRequest<'_> {
     const NAME: &'static str = "RemoveRaftVoterRequest";
@@ -17,7 +17,7 @@ impl Message for RemoveRaftVoterRequest<'_> {
 impl Request for RemoveRaftVoterRequest<'_> {
     const KEY: ApiKey = ApiKey::RemoveRaftVoter;
     type Response<'r> = super::remove_raft_voter_response::RemoveRaftVoterResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -16,7 +16,7 @@ impl Message for RenewDelegationTokenRequest<'_> {
 impl Request for RenewDelegationTokenRequest<'_> {
     const KEY: ApiKey = ApiKey::RenewDelegationToken;
     type Response<'r> = super::renew_delegation_token_response::RenewDelegationTokenResponse;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

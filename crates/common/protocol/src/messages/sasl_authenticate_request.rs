@@ -16,7 +16,7 @@ impl Message for SaslAuthenticateRequest<'_> {
 impl Request for SaslAuthenticateRequest<'_> {
     const KEY: ApiKey = ApiKey::SaslAuthenticate;
     type Response<'r> = super::sasl_authenticate_response::SaslAuthenticateResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

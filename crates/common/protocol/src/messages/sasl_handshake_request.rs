@@ -15,7 +15,7 @@ impl Message for SaslHandshakeRequest<'_> {
 impl Request for SaslHandshakeRequest<'_> {
     const KEY: ApiKey = ApiKey::SaslHandshake;
     type Response<'r> = super::sasl_handshake_response::SaslHandshakeResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

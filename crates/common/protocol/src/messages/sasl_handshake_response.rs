@@ -66,7 +66,7 @@ impl SaslHandshakeResponse<'_> {
 }
 
 impl crate::wire::Refusing for SaslHandshakeResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

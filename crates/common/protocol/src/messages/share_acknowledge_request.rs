@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for ShareAcknowledgeRequest<'_> {
     const NAME: &'static str = "ShareAcknowledgeRequest";
@@ -17,7 +17,7 @@ impl Message for ShareAcknowledgeRequest<'_> {
 impl Request for ShareAcknowledgeRequest<'_> {
     const KEY: ApiKey = ApiKey::ShareAcknowledge;
     type Response<'r> = super::share_acknowledge_response::ShareAcknowledgeResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

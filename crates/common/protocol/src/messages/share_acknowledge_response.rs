@@ -3,8 +3,8 @@
 use crate::wire::Response;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for ShareAcknowledgeResponse<'_> {
     const NAME: &'static str = "ShareAcknowledgeResponse";
@@ -279,7 +279,7 @@ impl NodeEndpoint<'_> {
 }
 
 impl crate::wire::Refusing for ShareAcknowledgeResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response.error_message = Some(refusal.message.clone());

@@ -4,8 +4,8 @@ use crate::wire::Records;
 use crate::wire::Response;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for ShareFetchResponse<'_> {
     const NAME: &'static str = "ShareFetchResponse";
@@ -325,7 +325,7 @@ impl NodeEndpoint<'_> {
 }
 
 impl crate::wire::Refusing for ShareFetchResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response.error_message = Some(refusal.message.clone());

@@ -16,7 +16,7 @@ impl Message for ShareGroupDescribeRequest<'_> {
 impl Request for ShareGroupDescribeRequest<'_> {
     const KEY: ApiKey = ApiKey::ShareGroupDescribe;
     type Response<'r> = super::share_group_describe_response::ShareGroupDescribeResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::share_group_describe_response::ShareGroupDescribeResponse::default();
         response.groups = self
             .group_ids

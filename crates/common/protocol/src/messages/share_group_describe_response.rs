@@ -3,8 +3,8 @@
 use crate::wire::Response;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for ShareGroupDescribeResponse<'_> {
     const NAME: &'static str = "ShareGroupDescribeResponse";

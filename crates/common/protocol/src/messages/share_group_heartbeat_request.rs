@@ -16,7 +16,7 @@ impl Message for ShareGroupHeartbeatRequest<'_> {
 impl Request for ShareGroupHeartbeatRequest<'_> {
     const KEY: ApiKey = ApiKey::ShareGroupHeartbeat;
     type Response<'r> = super::share_group_heartbeat_response::ShareGroupHeartbeatResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

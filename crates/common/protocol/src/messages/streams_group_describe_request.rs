@@ -16,7 +16,7 @@ impl Message for StreamsGroupDescribeRequest<'_> {
 impl Request for StreamsGroupDescribeRequest<'_> {
     const KEY: ApiKey = ApiKey::StreamsGroupDescribe;
     type Response<'r> = super::streams_group_describe_response::StreamsGroupDescribeResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::streams_group_describe_response::StreamsGroupDescribeResponse::default();
         response.groups = self
             .group_ids

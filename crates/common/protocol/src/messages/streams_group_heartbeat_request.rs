@@ -16,7 +16,7 @@ impl Message for StreamsGroupHeartbeatRequest<'_> {
 impl Request for StreamsGroupHeartbeatRequest<'_> {
     const KEY: ApiKey = ApiKey::StreamsGroupHeartbeat;
     type Response<'r> = super::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

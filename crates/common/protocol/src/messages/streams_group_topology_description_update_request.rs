@@ -17,7 +17,7 @@ impl Request for StreamsGroupTopologyDescriptionUpdateRequest<'_> {
     const KEY: ApiKey = ApiKey::StreamsGroupTopologyDescriptionUpdate;
     type Response<'r> =
         super::streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -16,7 +16,7 @@ impl Message for SyncGroupRequest<'_> {
 impl Request for SyncGroupRequest<'_> {
     const KEY: ApiKey = ApiKey::SyncGroup;
     type Response<'r> = super::sync_group_response::SyncGroupResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -100,7 +100,7 @@ impl SyncGroupResponse<'_> {
 }
 
 impl crate::wire::Refusing for SyncGroupResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for TxnOffsetCommitRequest<'_> {
     const NAME: &'static str = "TxnOffsetCommitRequest";
@@ -17,7 +17,7 @@ impl Message for TxnOffsetCommitRequest<'_> {
 impl Request for TxnOffsetCommitRequest<'_> {
     const KEY: ApiKey = ApiKey::TxnOffsetCommit;
     type Response<'r> = super::txn_offset_commit_response::TxnOffsetCommitResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::txn_offset_commit_response::TxnOffsetCommitResponse::default();
         response.topics = self
             .topics

@@ -15,7 +15,7 @@ impl Message for UnregisterBrokerRequest {
 impl Request for UnregisterBrokerRequest {
     const KEY: ApiKey = ApiKey::UnregisterBroker;
     type Response<'r> = super::unregister_broker_response::UnregisterBrokerResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

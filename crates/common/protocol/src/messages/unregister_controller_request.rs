@@ -15,7 +15,7 @@ impl Message for UnregisterControllerRequest {
 impl Request for UnregisterControllerRequest {
     const KEY: ApiKey = ApiKey::UnregisterController;
     type Response<'r> = super::unregister_controller_response::UnregisterControllerResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

@@ -16,7 +16,7 @@ impl Message for UpdateFeaturesRequest<'_> {
 impl Request for UpdateFeaturesRequest<'_> {
     const KEY: ApiKey = ApiKey::UpdateFeatures;
     type Response<'r> = super::update_features_response::UpdateFeaturesResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

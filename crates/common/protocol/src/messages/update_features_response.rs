@@ -158,7 +158,7 @@ impl UpdatableFeatureResult<'_> {
 }
 
 impl crate::wire::Refusing for UpdateFeaturesResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response.error_message = Some(refusal.message.clone());

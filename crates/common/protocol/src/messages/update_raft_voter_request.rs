@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for UpdateRaftVoterRequest<'_> {
     const NAME: &'static str = "UpdateRaftVoterRequest";
@@ -17,7 +17,7 @@ impl Message for UpdateRaftVoterRequest<'_> {
 impl Request for UpdateRaftVoterRequest<'_> {
     const KEY: ApiKey = ApiKey::UpdateRaftVoter;
     type Response<'r> = super::update_raft_voter_response::UpdateRaftVoterResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         crate::wire::Refusing::refusing(refusal)
     }
 

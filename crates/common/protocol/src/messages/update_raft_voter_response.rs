@@ -152,7 +152,7 @@ impl CurrentLeader<'_> {
 }
 
 impl crate::wire::Refusing for UpdateRaftVoterResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

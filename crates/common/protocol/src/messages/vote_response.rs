@@ -247,7 +247,7 @@ impl NodeEndpoint<'_> {
 }
 
 impl crate::wire::Refusing for VoteResponse<'_> {
-    fn refusing(refusal: &base::Refusal) -> Self {
+    fn refusing(refusal: &types::Refusal) -> Self {
         let mut response = Self::default();
         response.error_code = refusal.code.code();
         response

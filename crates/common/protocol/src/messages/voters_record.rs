@@ -2,8 +2,8 @@
 
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for VotersRecord<'_> {
     const NAME: &'static str = "VotersRecord";

@@ -4,8 +4,8 @@ use crate::ApiKey;
 use crate::wire::Request;
 use crate::wire::UnknownTags;
 use crate::wire::{Decode, DecodeError, Encode, EncodeError, Message, Reader, Sink};
-use base::Uuid;
 use std::borrow::Cow;
+use types::Uuid;
 
 impl Message for WriteShareGroupStateRequest<'_> {
     const NAME: &'static str = "WriteShareGroupStateRequest";
@@ -17,7 +17,7 @@ impl Message for WriteShareGroupStateRequest<'_> {
 impl Request for WriteShareGroupStateRequest<'_> {
     const KEY: ApiKey = ApiKey::WriteShareGroupState;
     type Response<'r> = super::write_share_group_state_response::WriteShareGroupStateResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::write_share_group_state_response::WriteShareGroupStateResponse::default();
         response.results = self
             .topics

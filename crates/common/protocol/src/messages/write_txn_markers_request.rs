@@ -16,7 +16,7 @@ impl Message for WriteTxnMarkersRequest<'_> {
 impl Request for WriteTxnMarkersRequest<'_> {
     const KEY: ApiKey = ApiKey::WriteTxnMarkers;
     type Response<'r> = super::write_txn_markers_response::WriteTxnMarkersResponse<'r>;
-    fn refused(&self, _version: i16, refusal: &base::Refusal) -> Self::Response<'static> {
+    fn refused(&self, _version: i16, refusal: &types::Refusal) -> Self::Response<'static> {
         let mut response = super::write_txn_markers_response::WriteTxnMarkersResponse::default();
         response.markers = self
             .markers

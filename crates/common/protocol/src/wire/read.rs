@@ -1,9 +1,9 @@
 //! Reading primitives from borrowed bytes.
 
 use super::UnknownTags;
-use base::Uuid;
 use std::borrow::Cow;
 use std::fmt;
+use types::Uuid;
 
 /// The most elements one array may have, as in Kafka 4.4 (CVE-2026-111108).
 pub const ARRAY_ELEMENTS_MAX: usize = 1_000_000;

@@ -1,9 +1,9 @@
 //! Sizing and writing primitives.
 
 use super::{Records, UnknownTags};
-use base::Uuid;
 use std::fmt;
 use std::ops::RangeBounds;
+use types::Uuid;
 
 /// Why a message cannot be written in a version.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,11 +1,11 @@
 //! Bytes that Kafka 4.4.0's own message classes wrote, for every message and every version: see `vectors/README.md`.
 
 use super::values::{canonical, fnv1a};
-use codecs::{CODECS, Codec};
-use protocol::metadata_record::MetadataRecord;
-use protocol::wire::{EncodeError, Sink, Writer};
+use codec_table::{CODECS, Codec};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
+use thalweg_protocol::metadata_record::MetadataRecord;
+use thalweg_protocol::wire::{EncodeError, Sink, Writer};
 
 /// The vectors by the files that hold them.
 const FILES: &[&str] = &[

@@ -2,12 +2,12 @@
 //! written again the same, over Kafka's vectors and over mutations of them, so that the values are many.
 
 use super::kafka_vectors::{Vector, codec, vectors};
-use base::SeededRng;
 use bytes::{Bytes, BytesMut};
-use codecs::Codec;
+use codec_table::Codec;
 use kafka_protocol::messages::{ApiKey as TheirKey, RequestKind, ResponseKind};
-use protocol::ApiKey;
 use std::collections::BTreeSet;
+use thalweg_protocol::ApiKey;
+use types::SeededRng;
 
 /// Mutations tried for each vector and version.
 const MUTATIONS: usize = 24;

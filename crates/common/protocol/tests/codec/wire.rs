@@ -1,14 +1,14 @@
 //! The primitive types: the bytes that they refuse, and the memory that reading may allocate.
 
-use base::{SeededRng, Uuid};
-use codecs::CODECS;
-use protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
-use protocol::messages::metadata_request::MetadataRequest;
-use protocol::messages::partition_change_record::PartitionChangeRecord;
-use protocol::wire::{
+use codec_table::CODECS;
+use thalweg_protocol::messages::fetch_response::{FetchResponse, FetchableTopicResponse, PartitionData};
+use thalweg_protocol::messages::metadata_request::MetadataRequest;
+use thalweg_protocol::messages::partition_change_record::PartitionChangeRecord;
+use thalweg_protocol::wire::{
     ARRAY_ELEMENTS_MAX, DecodeError, LengthSink, Reader, Records, Sink, TAGGED_FIELDS_MAX, UnknownTags, Writer,
 };
-use protocol::wire::{Decode, Encode};
+use thalweg_protocol::wire::{Decode, Encode};
+use types::{SeededRng, Uuid};
 
 /// A buffer of one request: `head`, then `tail` bytes of `fill`.
 fn filled(head: &[u8], fill: u8, tail: usize) -> Vec<u8> {
@@ -188,8 +188,8 @@ fn every_message_in_every_version_takes_any_bytes() {
 
 #[test]
 fn a_response_has_an_error_wherever_in_it_one_is() {
-    use protocol::messages::describe_configs_response::{DescribeConfigsResponse, DescribeConfigsResult};
-    use protocol::wire::Response;
+    use thalweg_protocol::messages::describe_configs_response::{DescribeConfigsResponse, DescribeConfigsResult};
+    use thalweg_protocol::wire::Response;
     let partition = |error_code| PartitionData { error_code, ..PartitionData::default() };
     let answer = |own, of_partition| FetchResponse {
         error_code: own,
@@ -210,10 +210,10 @@ fn a_response_has_an_error_wherever_in_it_one_is() {
 
 #[test]
 fn a_refusal_stands_where_the_version_has_a_place_for_it() {
-    use protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
-    use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
-    use protocol::wire::Request;
-    let refusal = base::Refusal::new(base::ErrorCode::RequestTimedOut, "too late");
+    use thalweg_protocol::messages::delete_topics_request::{DeleteTopicState, DeleteTopicsRequest};
+    use thalweg_protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
+    use thalweg_protocol::wire::Request;
+    let refusal = types::Refusal::new(types::ErrorCode::RequestTimedOut, "too late");
     let code = refusal.code.code();
     let partition = FetchPartition { partition: 3, ..FetchPartition::default() };
     let topic = FetchTopic { topic: "t".into(), partitions: vec![partition], ..FetchTopic::default() };
@@ -226,12 +226,12 @@ fn a_refusal_stands_where_the_version_has_a_place_for_it() {
     );
     assert_eq!((newer.error_code, newer.responses.len()), (code, 0));
     let by_name = DeleteTopicsRequest { topic_names: vec!["a".into()], ..DeleteTopicsRequest::default() };
-    let state = DeleteTopicState { topic_id: base::Uuid(7), ..DeleteTopicState::default() };
+    let state = DeleteTopicState { topic_id: types::Uuid(7), ..DeleteTopicState::default() };
     let by_id = DeleteTopicsRequest { topics: vec![state], ..DeleteTopicsRequest::default() };
     let (by_name, by_id) = (by_name.refused(5, &refusal), by_id.refused(6, &refusal));
     assert_eq!((by_name.responses[0].name.as_deref(), by_name.responses[0].error_code), (Some("a"), code));
     assert_eq!(
         (by_id.responses[0].topic_id, by_id.responses[0].error_message.as_deref()),
-        (base::Uuid(7), Some("too late"))
+        (types::Uuid(7), Some("too late"))
     );
 }

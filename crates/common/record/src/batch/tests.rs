@@ -1,6 +1,6 @@
 use super::{BATCH_OVERHEAD, BatchError, BatchHeader, BatchView, Batches};
 use crate::{BatchBuilder, BatchOptions, NewRecord};
-use base::{Offset, Timestamp};
+use types::{Offset, Timestamp};
 
 fn batch(values: &[&str]) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());

@@ -1,5 +1,5 @@
 use super::{BatchBuilder, BatchOptions, NewRecord};
-use base::Timestamp;
+use types::Timestamp;
 
 #[test]
 fn the_announced_size_is_the_built_one() {

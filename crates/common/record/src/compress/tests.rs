@@ -28,7 +28,7 @@ proptest! {
 
 #[test]
 fn levels_are_honoured() {
-    let mut rng = base::SeededRng::new(3);
+    let mut rng = types::SeededRng::new(3);
     let input: Vec<u8> = (0..30_000).flat_map(|_| format!("zone {} ", rng.below(500)).into_bytes()).collect();
     let size = |codec, level| {
         let mut packed = Vec::new();

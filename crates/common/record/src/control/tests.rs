@@ -1,7 +1,7 @@
 use super::{
     ControlType, EndTxnMarker, KRaftVersion, LeaderChange, LeaderVoter, SnapshotHeader, Voter, VoterEndpoint, Voters,
 };
-use base::{NodeId, Timestamp, Uuid};
+use types::{NodeId, Timestamp, Uuid};
 
 #[test]
 fn values_round_trip_and_cut_values_are_refused() {

@@ -7,8 +7,8 @@ use crate::compress::{Codec, Compression, Scratch};
 use crate::crc::crc32c;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_FROM, TimestampType, attribute};
 use crate::varint::{len_i64, put_i32, put_i64};
-use base::Timestamp;
 use std::ops::ControlFlow;
+use types::Timestamp;
 
 /// The remains of a batch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

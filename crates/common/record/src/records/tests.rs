@@ -1,6 +1,6 @@
 use crate::{BatchBuilder, BatchOptions, BatchView, Codec, Compression, Header, NewRecord, Scratch};
-use base::{Offset, Timestamp};
 use std::ops::ControlFlow;
+use types::{Offset, Timestamp};
 
 #[test]
 fn keys_values_headers_and_nulls_come_back() {

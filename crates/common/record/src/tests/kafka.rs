@@ -8,9 +8,9 @@ use crate::{
     BatchBuilder, BatchOptions, BatchView, Codec, DECOMPRESSED_BATCH_BYTES_MAX, Header, NewRecord, ProducePolicy,
     RecordView, Scratch, TimestampType, validate,
 };
-use base::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 const DIRECTORY: Uuid = Uuid(0x0102_0304_0506_0708_1112_1314_1516_1718);

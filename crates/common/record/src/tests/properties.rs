@@ -5,9 +5,9 @@ use crate::{
     DECOMPRESSED_BATCH_BYTES_MAX, Header, NewRecord, ProducePolicy, RecordView, Scratch, TimestampType, compress,
     crc32c, decompress, validate,
 };
-use base::{LeaderEpoch, Offset, Timestamp};
 use proptest::prelude::*;
 use std::ops::ControlFlow;
+use types::{LeaderEpoch, Offset, Timestamp};
 
 #[derive(Clone, Debug, PartialEq)]
 struct Owned {

@@ -3,8 +3,8 @@ use crate::varint::put_i64;
 use crate::{
     BatchBuilder, BatchHeader, BatchOptions, BatchView, Codec, Compression, NewRecord, TimestampType, compress, crc32c,
 };
-use base::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use proptest::prelude::*;
+use types::{ErrorCode, LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 const NOW: Timestamp = Timestamp(1_700_000_000_000);
 
@@ -290,7 +290,7 @@ fn s16_a_bomb_is_walked_in_constant_memory() {
 
 #[test]
 fn recompression_stops_at_the_limit() {
-    let mut rng = base::SeededRng::new(7);
+    let mut rng = types::SeededRng::new(7);
     let noise: Vec<u8> = (0..400_000).map(|_| rng.next_u64() as u8).collect();
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { timestamp: NOW, key: None, value: Some(&noise), headers: &[] });

@@ -5,9 +5,9 @@
 
 use super::{MINUTE_MS, Measure, Record};
 use crate::level;
-use base::Timestamp;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::Timestamp;
 
 /// The first byte of a value. A chunk of another version is passed over.
 const VERSION: u8 = 0;

@@ -1,9 +1,9 @@
 use super::{Chunk, GroupHistory, Kind, MINUTE_MS, Measure, Record, forget, series};
 use crate::count::{Count, Log, count};
 use crate::walk::Readable;
-use base::Timestamp;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::Timestamp;
 
 /// The beginning of a day.
 const DAY: i64 = 1_766_448_000_000;
@@ -147,7 +147,7 @@ fn what_is_no_chunk_is_passed_over() {
 /// fifth each minute.
 #[test]
 fn a_sample_takes_two_bytes_at_most() {
-    let (mut history, mut log, mut rng) = (GroupHistory::default(), Topic::default(), base::SeededRng::new(7));
+    let (mut history, mut log, mut rng) = (GroupHistory::default(), Topic::default(), types::SeededRng::new(7));
     let names: Vec<Arc<str>> = (0..10).map(|at| format!("topic-number-{at}").into()).collect();
     let mut lags = [1_000_i64; 100];
     // Hours have one minute each but for the last day, which is all that minutes are kept of.

@@ -1,7 +1,7 @@
 use super::{Readable, Walk};
-use base::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use record::control::{ControlRecord, EndTxnMarker};
 use record::{BatchBuilder, BatchOptions, NewRecord};
+use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// A batch of records of a producer's transaction; of none when its id is below 0. Each record is written 10 ms after
 /// the one before it, the first at its offset.

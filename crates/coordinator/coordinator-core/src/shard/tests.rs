@@ -3,7 +3,7 @@
 use super::{Hold, Shard};
 use crate::testing::{Script, play};
 use crate::{BatchKind, Effects, Machine, Now, Origin, Outcome, Ticket, TransactionEnd};
-use base::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, SeededRng, Timestamp};
+use types::{ErrorCode, Monotonic, Offset, ProducerEpoch, ProducerId, Refusal, SeededRng, Timestamp};
 
 /// Adds numbers up; a timer adds one.
 #[derive(Default)]

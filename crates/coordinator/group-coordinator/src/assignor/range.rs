@@ -4,9 +4,9 @@
 //! partition need.
 
 use super::{GroupAssignment, GroupSpec, MemberSpec, TopicPartitions};
-use base::Uuid;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use types::Uuid;
 
 /// How far a topic is dealt out.
 struct Deal {

@@ -3,8 +3,8 @@
 mod kafka;
 
 use super::{AssignError, AssignorKind, GroupAssignment, GroupSpec, MemberSpec, TopicPartitions};
-use base::{SeededRng, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
+use types::{SeededRng, Uuid};
 
 #[derive(Clone, Debug, Default)]
 struct Member {

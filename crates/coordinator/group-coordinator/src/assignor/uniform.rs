@@ -2,8 +2,8 @@
 //! as that allows.
 
 use super::{GroupAssignment, GroupSpec, TopicPartitions};
-use base::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
+use types::Uuid;
 
 /// A partition that somebody shall get.
 type Free = (Uuid, i32);

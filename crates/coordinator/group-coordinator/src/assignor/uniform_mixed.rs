@@ -7,9 +7,9 @@
 
 use super::levels::Levels;
 use super::{GroupAssignment, GroupSpec, TopicPartitions};
-use base::Uuid;
 use std::cmp::Ordering;
 use std::collections::BTreeMap;
+use types::Uuid;
 
 /// Rounds over all topics; Kafka's bound. Nearly always two are enough.
 const ROUNDS_MAX: usize = 16;

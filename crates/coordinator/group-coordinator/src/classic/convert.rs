@@ -6,13 +6,13 @@ use super::refused::{join_error, sync_error};
 use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, Member, State, Step};
 use crate::consumer::{self, ConsumerGroup};
 use crate::embedded;
-use base::{ErrorCode, Uuid};
+use coordinator_core::{Effects, Now};
 use metadata::MetadataImage;
 use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
 use protocol::wire::{DecodeError, EncodeError};
-use rsm::{Effects, Now};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use types::{ErrorCode, Uuid};
 
 /// Why members' own data cannot be carried over.
 #[derive(Debug)]

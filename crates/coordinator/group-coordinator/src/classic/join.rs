@@ -7,12 +7,12 @@ use super::{ClassicGroup, State, Step};
 use crate::consumer;
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Reply, RequestContext};
-use base::{ErrorCode, SeededRng};
+use coordinator_core::{Effects, Ticket};
 use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};
-use rsm::{Effects, Ticket};
 use std::borrow::Cow;
 use std::fmt::Write;
+use types::{ErrorCode, SeededRng};
 
 /// From this version on a member without an id is given one and has to come back with it (KIP-394).
 pub(crate) const MEMBER_ID_REQUIRED_FROM: i16 = 4;
@@ -163,7 +163,7 @@ fn join_new(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>) {
 fn new_member_id(rng: &mut SeededRng, prefix: &str) -> String {
     let prefix = &prefix[..prefix.floor_char_boundary(MEMBER_ID_BYTES_MAX - UUID_BYTES - 1)];
     let mut id = format!("{prefix}-");
-    for (at, byte) in base::Uuid::random(rng).to_bytes().iter().enumerate() {
+    for (at, byte) in types::Uuid::random(rng).to_bytes().iter().enumerate() {
         if matches!(at, 4 | 6 | 8 | 10) {
             id.push('-');
         }

@@ -4,11 +4,11 @@ use super::rebalance::{after_removal, remove_member};
 use super::{ClassicGroup, Step};
 use crate::consumer;
 use crate::groups::{Group, Groups, Reply, RequestContext};
-use base::ErrorCode;
+use coordinator_core::Effects;
 use protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};
-use rsm::Effects;
 use std::borrow::Cow;
+use types::ErrorCode;
 
 /// From this version on several members can leave at once (KIP-345); before, the one that asks does.
 const SEVERAL_FROM: i16 = 3;

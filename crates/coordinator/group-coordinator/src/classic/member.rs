@@ -1,10 +1,10 @@
 //! A member of a classic group.
 
-use base::Monotonic;
+use coordinator_core::Ticket;
 use protocol::messages::group_metadata_value::MemberMetadata;
 use protocol::messages::join_group_request::JoinGroupRequestProtocol;
-use rsm::Ticket;
 use std::collections::{BTreeMap, BTreeSet};
+use types::Monotonic;
 
 /// A member of a classic group.
 #[derive(Clone, Debug, PartialEq)]

@@ -4,7 +4,7 @@ use super::refused::{join_error, sync_error};
 use super::{ClassicGroup, JoinWait, State, Step};
 use crate::groups::Reply;
 use crate::journal::Owners;
-use base::ErrorCode;
+use types::ErrorCode;
 
 /// Between two looks at whether somebody has joined, ms: members may give themselves no time at all.
 const WAIT_AGAIN_MS_MIN: i32 = 1_000;

@@ -1,10 +1,10 @@
 //! Answers that carry an error.
 
 use crate::groups::Reply;
-use base::ErrorCode;
 use protocol::messages::join_group_response::JoinGroupResponse;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 use std::borrow::Cow;
+use types::ErrorCode;
 
 /// The answer to a JoinGroup that carries an error.
 pub(crate) fn join_error(code: ErrorCode, member_id: &str) -> Reply {

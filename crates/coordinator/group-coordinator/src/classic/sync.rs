@@ -6,14 +6,14 @@ use super::{ClassicGroup, State, Step};
 use crate::groups::{Groups, Reply, RequestContext};
 use crate::record::RECORD_BYTES_MAX;
 use crate::{consumer, refuse};
-use base::{ErrorCode, Refusal};
+use coordinator_core::Effects;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::heartbeat_response::HeartbeatResponse;
 use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
-use rsm::Effects;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::{ErrorCode, Refusal};
 
 /// Answers a SyncGroup, now or when the leader has assigned.
 pub(crate) fn sync(

@@ -3,8 +3,8 @@
 use super::State;
 use crate::testing::{Joining, World, code, joining};
 use crate::{ClassicGroup, Group, Record, Settings};
-use base::ErrorCode;
-use rsm::Now;
+use coordinator_core::Now;
+use types::ErrorCode;
 
 fn at_once() -> Settings {
     Settings { classic_initial_rebalance_delay_ms: 0, ..Settings::default() }

@@ -3,7 +3,7 @@
 use super::join::end_wait;
 use super::rebalance::{after_removal, prepare_rebalance, remove_member, try_complete_initial, try_complete_join};
 use super::{ClassicGroup, JoinWait, State, Step};
-use base::Monotonic;
+use types::Monotonic;
 
 /// The group came out of the log: sessions begin anew, and a group that is over its limit shrinks by a rebalance.
 pub(crate) fn on_loaded(group: &mut ClassicGroup, step: &mut Step<'_>) {

@@ -4,8 +4,8 @@ use super::{ConsumerGroup, LEAVE, LEAVE_STATIC, Member, MemberState, regex};
 use crate::assignor::TopicPartitions;
 use crate::membership::{self, check_instance, unknown_member, unreleased_instance};
 use crate::settings::ConsumerSettings;
-use base::{ErrorCode, Refusal};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
+use types::{ErrorCode, Refusal};
 
 /// From this version on members make their ids themselves (KIP-1082).
 const MEMBER_ID_FROM: i16 = 1;

@@ -15,7 +15,7 @@ use crate::membership::unknown_member;
 use crate::record::RECORD_BYTES_MAX;
 use crate::settings::MigrationPolicy;
 use crate::{Settings, classic, embedded, refuse};
-use base::{ErrorCode, Refusal, Uuid};
+use coordinator_core::Effects;
 use metadata::MetadataImage;
 use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
@@ -24,9 +24,9 @@ use protocol::messages::join_group_response::JoinGroupResponse;
 use protocol::messages::leave_group_request::MemberIdentity;
 use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
-use rsm::Effects;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use types::{ErrorCode, Refusal, Uuid};
 
 /// Answers a JoinGroup to a consumer group with members.
 pub(crate) fn join(

@@ -7,11 +7,11 @@ use crate::classic::ClassicGroup;
 use crate::record::{RECORD_BYTES_MAX, Record};
 use crate::settings::Settings;
 use crate::{classic, embedded};
-use base::{ErrorCode, Refusal};
 use metadata::MetadataImage;
 use protocol::messages::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use types::{ErrorCode, Refusal};
 
 /// Whether a classic group may become a consumer group, and which.
 ///
@@ -159,7 +159,7 @@ pub(super) fn downgraded(
     group: &ConsumerGroup,
     leaving: &BTreeSet<String>,
     image: &MetadataImage,
-    now: rsm::Now,
+    now: coordinator_core::Now,
 ) -> Result<ClassicGroup, Refusal> {
     let refuse = |why: &dyn std::fmt::Display| {
         Refusal::new(ErrorCode::GroupIdNotFound, format!("Cannot downgrade the classic group {id}: {why}."))

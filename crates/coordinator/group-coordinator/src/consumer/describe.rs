@@ -2,14 +2,14 @@
 
 use super::{ConsumerGroup, Member, OwnedPartitions, target};
 use crate::groups::{Group, Groups, Reply, RequestContext};
-use base::{ErrorCode, Uuid};
+use coordinator_core::Effects;
 use metadata::MetadataImage;
 use protocol::extension::GROUP_JOURNAL;
 use protocol::messages::consumer_group_describe_response as m;
 use protocol::wire::UnknownTags;
-use rsm::Effects;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use types::{ErrorCode, Uuid};
 
 /// Member types of the response.
 const CLASSIC: i8 = 0;

@@ -3,11 +3,11 @@
 use super::{ConsumerGroup, MemberState, Step, leave, regex};
 use crate::group_id::GroupId;
 use crate::groups::Groups;
-use base::Monotonic;
-use rsm::{Effects, Now};
+use coordinator_core::{Effects, Now};
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
+use types::Monotonic;
 
 /// The actions that are awaited of one member, and until when.
 #[derive(Clone, Copy, Debug, Default)]

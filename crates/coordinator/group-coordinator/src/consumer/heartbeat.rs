@@ -9,14 +9,14 @@ use crate::assignor::TopicPartitions;
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use crate::{ClassicGroup, Record};
-use base::{ErrorCode, Refusal, Uuid};
+use coordinator_core::{Effects, Now};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::consumer_group_heartbeat_response::{
     Assignment, ConsumerGroupHeartbeatResponse, TopicPartitions as ToldPartitions,
 };
-use rsm::{Effects, Now};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use types::{ErrorCode, Refusal, Uuid};
 
 /// Answers a ConsumerGroupHeartbeat.
 pub(crate) fn heartbeat(

@@ -5,13 +5,13 @@ use super::admit::check_static;
 use super::{ConsumerGroup, LEAVE_STATIC, Member, OwnedPartitions, Sessions, Step, convert, records};
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, RequestContext};
-use base::{ErrorCode, Refusal};
+use coordinator_core::{Effects, Now};
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
-use rsm::{Effects, Now};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use types::{ErrorCode, Refusal};
 
 /// A heartbeat that says goodbye.
 pub(super) fn by_heartbeat(

@@ -1,12 +1,12 @@
 //! A member of a consumer group.
 
-use base::Uuid;
 use protocol::messages::consumer_group_current_member_assignment_value as current;
 use protocol::messages::consumer_group_member_metadata_value::{
     ClassicMemberMetadata, ConsumerGroupMemberMetadataValue,
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use types::Uuid;
 
 /// Topic to partition to the epoch in which the member got it.
 pub type OwnedPartitions = BTreeMap<Uuid, BTreeMap<i32, i32>>;

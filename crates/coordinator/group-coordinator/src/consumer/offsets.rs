@@ -2,7 +2,7 @@
 
 use super::{ConsumerGroup, Member};
 use crate::membership::unknown_member;
-use base::{ErrorCode, Refusal, Uuid};
+use types::{ErrorCode, Refusal, Uuid};
 
 /// From this version on OffsetCommit carries member epochs.
 const MEMBER_EPOCHS_FROM: i16 = 9;

@@ -2,8 +2,8 @@
 
 use super::{ConsumerGroup, Member, MemberState, OwnedPartitions};
 use crate::assignor::TopicPartitions;
-use base::{ErrorCode, Refusal, Uuid};
 use std::collections::BTreeSet;
+use types::{ErrorCode, Refusal, Uuid};
 
 /// The input of a step.
 pub(super) struct Reconciliation<'a> {

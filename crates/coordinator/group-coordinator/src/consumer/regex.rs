@@ -6,11 +6,11 @@
 mod re2;
 
 use super::{ConsumerGroup, Sessions, Sight, Step, records};
-use base::{ErrorCode, Refusal};
+use coordinator_core::Now;
 use metadata::MetadataImage;
 use regex::{Regex, RegexBuilder};
-use rsm::Now;
 use std::collections::BTreeSet;
+use types::{ErrorCode, Refusal};
 
 /// Bytes that a compiled expression may take.
 const COMPILED_BYTES_MAX: usize = 1 << 20;

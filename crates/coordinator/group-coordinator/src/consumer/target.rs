@@ -3,9 +3,9 @@
 use super::{ConsumerGroup, Step, records};
 use crate::assignor::{AssignorKind, GroupSpec, MemberSpec, TopicPartitions};
 use crate::settings::ConsumerSettings;
-use base::{ErrorCode, Refusal, Uuid};
 use metadata::MetadataImage;
 use std::collections::{BTreeMap, BTreeSet};
+use types::{ErrorCode, Refusal, Uuid};
 
 /// Computes the target of the group's epoch, unless it is there already or the last one is not old enough
 /// (group.consumer.assignment.interval.ms): then members go on towards the last one.

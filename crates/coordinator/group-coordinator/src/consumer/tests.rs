@@ -5,8 +5,8 @@ use super::{ConsumerGroup, LEAVE, LEAVE_STATIC, MemberState, State};
 use crate::settings::{Bounded, ConsumerSettings};
 use crate::testing::{Beat, World, beats, first_beat};
 use crate::{Group, Record, Settings};
-use base::{ErrorCode, Timestamp, Uuid};
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
+use types::{ErrorCode, Timestamp, Uuid};
 
 /// The topic `t`.
 const T: Uuid = Uuid(1);
@@ -47,7 +47,7 @@ fn has(partitions: &[i32]) -> Option<Vec<(Uuid, Vec<i32>)>> {
     Some(vec![(T, partitions.to_vec())])
 }
 
-fn code(answer: Result<ConsumerGroupHeartbeatResponse<'_>, base::Refusal>) -> ErrorCode {
+fn code(answer: Result<ConsumerGroupHeartbeatResponse<'_>, types::Refusal>) -> ErrorCode {
     answer.map_or_else(|refusal| refusal.code, |_| ErrorCode::None)
 }
 

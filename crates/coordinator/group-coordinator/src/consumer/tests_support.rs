@@ -1,12 +1,12 @@
 //! Small images, and the text of testdata/kafka-consumer.txt, for the tests of this folder.
 
 use crate::consumer::OwnedPartitions;
-use base::{NodeId, Uuid};
 use metadata::{Changes, MetadataImage};
 use protocol::messages::partition_record::PartitionRecord;
 use protocol::messages::register_broker_record::RegisterBrokerRecord;
 use protocol::messages::topic_record::TopicRecord;
 use std::borrow::Cow;
+use types::{NodeId, Uuid};
 
 /// Text as it was before the vectors were written.
 pub(super) fn unescape(text: &str) -> String {

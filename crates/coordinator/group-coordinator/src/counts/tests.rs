@@ -5,7 +5,7 @@ use crate::Settings;
 use crate::consumer::LEAVE;
 use crate::consumer::tests_support::image;
 use crate::testing::{World, beats, first_beat, joining};
-use base::ErrorCode;
+use types::ErrorCode;
 
 fn quick() -> Settings {
     Settings {

@@ -3,11 +3,11 @@
 use super::{
     assigned_partitions, assignment, assignment_bytes, subscribed_topics, subscription, subscription_bytes, version,
 };
-use base::SeededRng;
 use protocol::messages::consumer_protocol_assignment::ConsumerProtocolAssignment;
 use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use protocol::wire::{DecodeError, EncodeError};
 use std::collections::BTreeSet;
+use types::SeededRng;
 
 const VECTORS: &str = include_str!("../../testdata/kafka-embedded.txt");
 

@@ -5,7 +5,7 @@ use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Reply, RequestContext, Timer};
 use crate::share::no_offsets;
 use crate::{ClassicGroup, Record, refuse};
-use base::{ErrorCode, Refusal};
+use coordinator_core::{Effects, Now, Ticket, Transaction, TransactionEnd};
 use protocol::messages::offset_commit_key::OffsetCommitKey;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
@@ -18,8 +18,8 @@ use protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use protocol::messages::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
-use rsm::{Effects, Now, Ticket, Transaction, TransactionEnd};
 use std::borrow::Cow;
+use types::{ErrorCode, Refusal};
 
 /// From this version on a group that does not exist is called so.
 const GROUP_ID_NOT_FOUND_FROM: i16 = 9;
@@ -210,7 +210,7 @@ impl Groups {
             commit_timestamp: now.wall.0,
             expire_timestamp,
             // The form with an expiry has no place for the id.
-            topic_id: if expire_timestamp == -1 { topic.topic_id } else { base::Uuid::ZERO },
+            topic_id: if expire_timestamp == -1 { topic.topic_id } else { types::Uuid::ZERO },
             ..OffsetCommitValue::default()
         };
         Ok(Record::Offset(key, Some(value)))

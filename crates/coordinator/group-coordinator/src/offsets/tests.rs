@@ -3,11 +3,11 @@
 use super::Offsets;
 use crate::testing::{Joining, World, joining};
 use crate::{Record, Settings};
-use base::{ErrorCode, Offset, ProducerEpoch, ProducerId, Uuid};
+use coordinator_core::{Origin, Outcome};
 use protocol::messages::offset_commit_key::OffsetCommitKey;
 use protocol::messages::offset_commit_value::OffsetCommitValue;
-use rsm::{Origin, Outcome};
 use std::borrow::Cow;
+use types::{ErrorCode, Offset, ProducerEpoch, ProducerId, Uuid};
 
 fn key() -> OffsetCommitKey<'static> {
     OffsetCommitKey { group: Cow::Borrowed("g"), topic: Cow::Borrowed("t"), partition: 0 }

@@ -3,8 +3,8 @@ use crate::consumer::tests_support::image;
 use crate::streams::tests_support::{at_once, has};
 use crate::testing::{World, beats, first_beat};
 use crate::{Settings, streams};
-use base::{ErrorCode, Uuid};
 use std::collections::BTreeMap;
+use types::{ErrorCode, Uuid};
 
 /// The topics that a group reads: their names, partitions, and what is committed.
 fn topics(world: &World) -> Vec<(String, usize, BTreeMap<i32, i64>)> {

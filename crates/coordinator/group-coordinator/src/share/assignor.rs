@@ -2,8 +2,8 @@
 //! partitions. Members keep what they have as far as that allows.
 
 use crate::assignor::{GroupAssignment, TopicPartitions};
-use base::Uuid;
 use std::collections::BTreeSet;
+use types::Uuid;
 
 /// A member as the assignor sees it.
 #[derive(Clone, Copy, Debug)]
@@ -79,7 +79,7 @@ fn share_out(seats: &[Seat<'_>], places: &[(Uuid, i32)], assigned: &mut GroupAss
 #[cfg(test)]
 mod tests {
     use super::*;
-    use base::SeededRng;
+    use types::SeededRng;
 
     const T: Uuid = Uuid(1);
 

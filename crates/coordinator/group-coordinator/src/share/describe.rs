@@ -2,11 +2,11 @@
 
 use super::{ASSIGNOR, Member, ShareGroup, not_found};
 use crate::groups::{Group, Groups, Reply, RequestContext};
+use coordinator_core::Effects;
 use metadata::MetadataImage;
 use protocol::extension::GROUP_JOURNAL;
 use protocol::messages::share_group_describe_response as m;
 use protocol::wire::UnknownTags;
-use rsm::Effects;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 

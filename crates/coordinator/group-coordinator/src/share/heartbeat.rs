@@ -5,11 +5,11 @@ use super::{LEAVE, Live, Member, ShareGroup, Step, leave, not_found, records, ta
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use crate::membership::{names_fit, unknown_member};
-use base::{ErrorCode, Refusal};
+use coordinator_core::Effects;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::share_group_heartbeat_response::{Assignment, ShareGroupHeartbeatResponse, TopicPartitions};
-use rsm::Effects;
 use std::borrow::Cow;
+use types::{ErrorCode, Refusal};
 
 /// The answer to a heartbeat, and the states that the share coordinator is to begin. The answer does not wait for them.
 #[derive(Clone, Debug, PartialEq)]

@@ -4,12 +4,12 @@ use super::{Heartbeat, Live, ShareGroup, Step, not_found, records};
 use crate::group_id::GroupId;
 use crate::groups::{Groups, RequestContext};
 use crate::membership::unknown_member;
-use base::Refusal;
+use coordinator_core::Effects;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
-use rsm::Effects;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use types::Refusal;
 
 /// A heartbeat that says goodbye.
 pub(super) fn by_heartbeat(

@@ -4,9 +4,9 @@
 use super::{ShareGroup, Step, leave};
 use crate::group_id::GroupId;
 use crate::groups::Groups;
-use base::{Monotonic, Uuid};
-use rsm::{Effects, Now};
+use coordinator_core::{Effects, Now};
 use std::collections::{BTreeMap, BTreeSet};
+use types::{Monotonic, Uuid};
 
 /// All that a group remembers beside its records.
 #[derive(Debug, Default)]

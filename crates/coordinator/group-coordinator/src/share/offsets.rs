@@ -4,15 +4,15 @@
 use super::{Initialize, Live, Places, ShareGroup, States, Step, not_found, records};
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Reply, RequestContext};
-use base::{ErrorCode, Refusal, Uuid};
+use coordinator_core::{Effects, Now};
 use metadata::TopicImage;
 use protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequestTopic;
 use protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
 };
-use rsm::{Effects, Now};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use types::{ErrorCode, Refusal, Uuid};
 
 /// The answer to AlterShareGroupOffsets, and the states that the share coordinator is to begin anew before it is given.
 #[derive(Clone, Debug, PartialEq)]

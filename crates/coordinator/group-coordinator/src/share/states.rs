@@ -2,12 +2,12 @@
 //! partition that members subscribe to, and writes down before and after that it has.
 
 use super::{ShareGroup, Step, records};
-use base::{Monotonic, Uuid};
 use protocol::messages::share_group_state_partition_metadata_value::{
     ShareGroupStatePartitionMetadataValue, TopicInfo, TopicPartitionsInfo,
 };
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use types::{Monotonic, Uuid};
 
 /// The start of a partition that the group has not read: its leader looks up where to begin.
 const NO_START: i64 = -1;

@@ -3,8 +3,8 @@
 use super::assignor::{Seat, assign};
 use super::{ShareGroup, Step, records};
 use crate::assignor::TopicPartitions;
-use base::Uuid;
 use std::collections::BTreeSet;
+use types::Uuid;
 
 /// Computes the target of the group's epoch, unless it is there already or the last one is not old enough
 /// (group.share.assignment.interval.ms).

@@ -4,11 +4,11 @@ use super::*;
 use crate::consumer::tests_support::image;
 use crate::testing::World;
 use crate::{Reply, Settings};
-use base::{Timestamp, Uuid};
 use protocol::messages::alter_share_group_offsets_request::{
     AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
 };
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
+use types::{Timestamp, Uuid};
 
 const T: Uuid = Uuid(1);
 

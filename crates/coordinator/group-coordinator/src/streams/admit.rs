@@ -6,7 +6,6 @@ use super::{LEAVE_STATIC, Live, Member, StreamsGroup};
 use crate::groups::Group;
 use crate::membership::{self, check_instance, unknown_member, unreleased_instance};
 use crate::record::RECORD_BYTES_MAX;
-use base::{ErrorCode, Refusal};
 use metadata::MetadataImage;
 use protocol::messages::streams_group_heartbeat_request as m;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
@@ -15,6 +14,7 @@ use protocol::messages::streams_group_topology_value::StreamsGroupTopologyValue;
 use protocol::wire::Encode;
 use std::borrow::Cow;
 use std::sync::Arc;
+use types::{ErrorCode, Refusal};
 
 /// A member that may go on.
 #[derive(Debug)]

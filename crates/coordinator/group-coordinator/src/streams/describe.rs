@@ -6,16 +6,16 @@ use super::tasks::{Task, listed};
 use super::{Live, Member, StreamsGroup, Tasks};
 use crate::groups::{Group, Groups, Reply, RequestContext};
 use crate::membership::unknown_member;
-use base::{ErrorCode, Refusal};
+use coordinator_core::Effects;
 use protocol::extension::GROUP_JOURNAL;
 use protocol::messages::streams_group_describe_response as m;
 use protocol::messages::streams_group_topology_description_update_request as update;
 use protocol::messages::streams_group_topology_value as v;
 use protocol::wire::{Encode, UnknownTags};
-use rsm::Effects;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::{ErrorCode, Refusal};
 
 /// Bytes that the description of a topology may take: it stays in memory.
 const DESCRIPTION_BYTES_MAX: usize = 1 << 18;

@@ -8,13 +8,13 @@ use super::{
 use crate::ClassicGroup;
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, Reply, RequestContext};
-use base::{ErrorCode, Refusal};
+use coordinator_core::Effects;
 use protocol::messages::streams_group_heartbeat_request::{StreamsGroupHeartbeatRequest, TaskOffset};
 use protocol::messages::streams_group_member_metadata_value::{Endpoint, KeyValue, StreamsGroupMemberMetadataValue};
 use protocol::messages::streams_group_metadata_value::{LastAssignmentConfig, StreamsGroupMetadataValue};
-use rsm::Effects;
 use std::borrow::Cow;
 use std::sync::Arc;
+use types::{ErrorCode, Refusal};
 
 /// Positions in changelogs that are kept of a member; further ones are not.
 const OFFSETS_MAX: usize = 10_000;

@@ -5,13 +5,13 @@ use super::admit::{check_static, not_found};
 use super::{Heartbeat, LEAVE_STATIC, Live, Member, Step, StreamsGroup, Tasks, records};
 use crate::group_id::GroupId;
 use crate::groups::{Group, Groups, RequestContext};
-use base::Refusal;
+use coordinator_core::Effects;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 use protocol::messages::streams_group_metadata_value::StreamsGroupMetadataValue;
-use rsm::Effects;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use types::Refusal;
 
 /// A heartbeat that says goodbye.
 pub(super) fn by_heartbeat(

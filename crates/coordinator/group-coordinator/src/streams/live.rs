@@ -6,13 +6,13 @@ use super::topology::{self, Configured};
 use super::{MemberState, Step, StreamsGroup, leave, target};
 use crate::group_id::GroupId;
 use crate::groups::Groups;
-use base::{Monotonic, Refusal};
+use coordinator_core::{Effects, Now};
 use metadata::MetadataImage;
 use protocol::messages::streams_group_topology_description_update_request::TopologyDescription;
 use protocol::messages::streams_group_topology_value::StreamsGroupTopologyValue;
-use rsm::{Effects, Now};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::{Monotonic, Refusal};
 
 /// The things that are known of one member.
 #[derive(Clone, Debug, Default)]

@@ -2,8 +2,8 @@
 
 use super::{Member, StreamsGroup};
 use crate::membership::unknown_member;
-use base::{ErrorCode, Refusal};
 use std::sync::Arc;
+use types::{ErrorCode, Refusal};
 
 /// From this version on OffsetCommit carries member epochs.
 const MEMBER_EPOCHS_FROM: i16 = 9;

@@ -6,7 +6,7 @@
 
 use super::tasks::{Role, Task, Tasks};
 use super::{Member, MemberState, StreamsGroup};
-use base::{ErrorCode, Refusal};
+use types::{ErrorCode, Refusal};
 
 /// The input of a step.
 pub(super) struct Reconciliation<'a> {

@@ -8,9 +8,9 @@ use crate::consumer::tests_support::{add_topic, image};
 use crate::step::KeptGroup;
 use crate::testing::{World, code, joining};
 use crate::{Group, Record, Settings};
-use base::{ErrorCode, Uuid};
 use metadata::MetadataImage;
 use protocol::messages::streams_group_heartbeat_request as m;
+use types::{ErrorCode, Uuid};
 
 const VECTORS: &str = include_str!("../../testdata/kafka-streams.txt");
 

@@ -2,10 +2,10 @@
 
 use crate::testing::World;
 use crate::{Reply, Settings};
-use base::Refusal;
 use protocol::messages::streams_group_heartbeat_request as m;
 use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 use std::borrow::Cow;
+use types::Refusal;
 
 /// A repartition topic or changelog without a size of its own.
 pub(crate) fn topic(name: &'static str, partitions: i32) -> m::TopicInfo<'static> {

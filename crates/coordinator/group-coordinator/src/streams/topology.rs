@@ -4,13 +4,13 @@
 //! The rules are Kafka Streams' own. A repartition topic has as many partitions as the largest topic that is read where
 //! it is written, topics that are joined have equally many, and a changelog has one for each task.
 
-use base::{ErrorCode, Refusal};
 use metadata::MetadataImage;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use protocol::messages::streams_group_topology_value::{StreamsGroupTopologyValue, Subtopology, TopicInfo};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::{ErrorCode, Refusal};
 
 /// Tasks that a group may have. Each takes some hundred bytes, and an assignment looks at all of them.
 pub(super) const TASKS_MAX: i64 = 100_000;

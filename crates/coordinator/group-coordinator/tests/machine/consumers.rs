@@ -3,16 +3,16 @@
 //! commits, topics that grow, and a coordinator that moves in the middle of it. No member reads a partition that
 //! another one has, and all of a group is in its log.
 
-use base::{NodeId, Offset, Refusal, SeededRng, Uuid};
-use group::consumer::State;
-use group::{Group, Groups, Reply, RequestContext, Settings, classic, embedded};
+use coordinator_core::testing::{Script, play};
+use coordinator_core::{Effects, Now, Ticket};
 use metadata::{Changes, MetadataImage, Provenance};
 use protocol::messages as m;
-use rsm::testing::{Script, play};
-use rsm::{Effects, Now, Ticket};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use thalweg_group_coordinator::consumer::State;
+use thalweg_group_coordinator::{Group, Groups, Reply, RequestContext, Settings, classic, embedded};
+use types::{NodeId, Offset, Refusal, SeededRng, Uuid};
 
 type Partitions = BTreeSet<(Uuid, i32)>;
 
@@ -330,7 +330,7 @@ impl Script for Consumers {
                     groups.on_metadata(now, self.image.clone(), &[Uuid(1)], effects);
                     effects.reply(ticket, Ok(Reply::Done));
                 }
-                _ => groups.list(cx, &group::Filter::default(), effects),
+                _ => groups.list(cx, &thalweg_group_coordinator::Filter::default(), effects),
             }
             return;
         }
@@ -397,7 +397,7 @@ impl Script for Consumers {
             Ok(_) => {}
             // Fenced, unknown, or the group is gone: it gives everything up and begins anew. A refused commit changes
             // nothing.
-            Err(refusal) if refusal.code == base::ErrorCode::StaleMemberEpoch => {}
+            Err(refusal) if refusal.code == types::ErrorCode::StaleMemberEpoch => {}
             Err(_) => *client = Client::default(),
         }
     }

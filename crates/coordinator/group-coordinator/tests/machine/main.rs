@@ -4,16 +4,16 @@
 mod consumers;
 mod streams;
 
-use base::{Refusal, SeededRng};
-use group::classic::State;
-use group::{Group, Groups, Reply, RequestContext, Settings};
+use coordinator_core::testing::{Script, play};
+use coordinator_core::{Effects, Now, Ticket};
 use metadata::MetadataImage;
 use protocol::messages as m;
-use rsm::testing::{Script, play};
-use rsm::{Effects, Now, Ticket};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use thalweg_group_coordinator::classic::State;
+use thalweg_group_coordinator::{Group, Groups, Reply, RequestContext, Settings};
+use types::{Refusal, SeededRng};
 
 #[derive(Clone, Debug, Default)]
 struct Client {
@@ -195,7 +195,7 @@ impl Script for Clients {
             if !matches!(live.state(), State::Stable | State::Empty) {
                 continue;
             }
-            let shown = |group: &group::ClassicGroup| {
+            let shown = |group: &thalweg_group_coordinator::ClassicGroup| {
                 let members: Vec<_> = group
                     .members()
                     .iter()

@@ -2,17 +2,17 @@
 //! with standbys, a static member, topics that grow, and a coordinator that moves in the middle of it. No two members
 //! process a task, no process has a task twice, and all of a group is in its log.
 
-use base::{Offset, Refusal, SeededRng, Uuid};
-use group::streams::State;
-use group::{Group, Groups, Reply, RequestContext, Settings};
+use coordinator_core::testing::{Script, play};
+use coordinator_core::{Effects, Now, Ticket};
 use metadata::{Changes, MetadataImage, Provenance};
 use protocol::messages as m;
 use protocol::messages::streams_group_heartbeat_request as request;
-use rsm::testing::{Script, play};
-use rsm::{Effects, Now, Ticket};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use thalweg_group_coordinator::streams::State;
+use thalweg_group_coordinator::{Group, Groups, Reply, RequestContext, Settings};
+use types::{Offset, Refusal, SeededRng, Uuid};
 
 /// Subtopology and partition.
 type Tasks = BTreeSet<(String, i32)>;
@@ -196,7 +196,9 @@ impl Script for Threads {
                     groups.on_metadata(now, self.image.clone(), &[Uuid(1), Uuid(2), Uuid(3)], effects);
                     effects.reply(ticket, Ok(Reply::Done));
                 }
-                _ => groups.describe_streams(cx, &["g"], group::streams::Wanted::default(), effects),
+                _ => {
+                    groups.describe_streams(cx, &["g"], thalweg_group_coordinator::streams::Wanted::default(), effects)
+                }
             }
             return;
         }

@@ -48,7 +48,7 @@ fn push(merged: &mut Vec<StateBatch>, next: StateBatch) {
 #[cfg(test)]
 mod tests {
     use super::{StateBatch, merged};
-    use base::SeededRng;
+    use types::SeededRng;
 
     fn batch(first: i64, last: i64, state: i8, count: i16) -> StateBatch {
         StateBatch { first, last, state, count }

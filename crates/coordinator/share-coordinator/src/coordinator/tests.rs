@@ -2,11 +2,11 @@
 
 use super::*;
 use crate::delivery_state::{ACKNOWLEDGED, ARCHIVED, AVAILABLE};
-use base::{Monotonic, SeededRng, Timestamp};
+use coordinator_core::testing::{Script, play};
 use metadata::Changes;
 use protocol::messages::partition_record::PartitionRecord;
 use protocol::messages::topic_record::TopicRecord;
-use rsm::testing::{Script, play};
+use types::{Monotonic, SeededRng, Timestamp};
 
 const TOPIC: Uuid = Uuid(7);
 const NOW: Now = Now { mono: Monotonic(0), wall: Timestamp(1_000) };

@@ -2,8 +2,8 @@
 
 use super::{DeadLetters, Limits, Lock, Outcome, Run, SharePartition, State, Write, given_back};
 use crate::StateBatch;
-use base::{ErrorCode, Monotonic, Refusal};
 use std::sync::Arc;
+use types::{ErrorCode, Monotonic, Refusal};
 
 /// The words of a member about a record, with Kafka's numbers.
 mod said {

@@ -1,8 +1,8 @@
 //! Taking records: first those that were released, then new ones.
 
 use super::{Limits, Lock, Outcome, Run, SharePartition, State};
-use base::Monotonic;
 use std::sync::Arc;
+use types::Monotonic;
 
 /// From so many deliveries on, at least, fewer records are given at a time.
 const THROTTLED_FROM: i16 = 2;

@@ -2,9 +2,9 @@
 //! another one, and no record is given out before an earlier one of its key.
 
 use super::{Acquired, Limits, Lock, Outcome, Run, SharePartition, State, Wish};
-use base::Monotonic;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use types::Monotonic;
 
 /// A record of the log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

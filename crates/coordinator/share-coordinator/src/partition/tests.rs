@@ -1,7 +1,7 @@
 //! A share partition by transcripts: each line of `testdata` is an event, and after the arrow stands its outcome.
 
 use super::*;
-use base::Refusal;
+use types::Refusal;
 
 /// Words for what a member says, by Kafka's numbers.
 const SAID: [&str; 5] = ["gap", "accept", "release", "reject", "renew"];
@@ -165,7 +165,7 @@ fn records_are_taken_and_given_back_as_on_kafka() {
 #[test]
 fn random_members_deal_with_every_record() {
     for seed in 0..300 {
-        let mut rng = base::SeededRng::new(seed);
+        let mut rng = types::SeededRng::new(seed);
         let mut play = Play::new();
         play.limits.locks_max = 40;
         let mut at = 0;

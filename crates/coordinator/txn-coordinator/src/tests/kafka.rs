@@ -2,9 +2,9 @@
 
 use super::{World, producer};
 use crate::{Entry, Record};
-use base::Timestamp;
+use coordinator_core::Outcome;
 use protocol::messages::transaction_log_value::TransactionLogValue;
-use rsm::Outcome;
+use types::Timestamp;
 
 /// Keys and values of one transactional id, `tx`, in the order of the log: begun; a transaction of two partitions,
 /// committed; one that is aborted; one left open, which the next producer's start aborts.

@@ -4,10 +4,10 @@
 
 use super::producer;
 use crate::{Add, End, Init, Markers, Partitions, Reply, Settings, Transactions};
-use base::{ProducerId, Refusal, SeededRng};
-use rsm::testing::{Script, play};
-use rsm::{Effects, Now, Outcome, Ticket, Transaction};
+use coordinator_core::testing::{Script, play};
+use coordinator_core::{Effects, Now, Outcome, Ticket, Transaction};
 use std::collections::BTreeMap;
+use types::{ProducerId, Refusal, SeededRng};
 
 #[derive(Default)]
 struct Producers {

@@ -3,7 +3,6 @@
 use super::*;
 use crate::Asked;
 use crate::ControllerRequest;
-use base::Timestamp;
 use metadata::{ELIGIBLE_REPLICAS, PartitionRegistration};
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
@@ -17,6 +16,7 @@ use protocol::messages::list_partition_reassignments_request::ListPartitionReass
 use protocol::messages::partition_change_record::PartitionChangeRecord;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use std::collections::BTreeMap;
+use types::Timestamp;
 
 /// Three brokers, and a partition that broker 1 leads.
 fn rig() -> Rig {

@@ -1,7 +1,7 @@
-//! Decisions that once differed from Kafka's, as the differential steps found (`crates/broker/server/tests/differential`).
+//! Decisions that once differed from Kafka's, as the differential steps found
+//! (`crates/broker/server/tests/differential`).
 
 use super::{Rig, registration, topic};
-use base::{ErrorCode, Monotonic, Offset, Uuid};
 use config::Kind;
 use protocol::messages::alter_configs_request::{self, AlterConfigsRequest};
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
@@ -12,6 +12,7 @@ use protocol::messages::register_controller_record::RegisterControllerRecord;
 use protocol::messages::update_features_request::{FeatureUpdateKey, UpdateFeaturesRequest};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::{ErrorCode, Monotonic, Offset, Uuid};
 
 const TOPIC: i8 = 2;
 const BROKER: i8 = 4;

@@ -1,9 +1,9 @@
 use super::*;
 use crate::{FREE, Settings};
-use base::{Monotonic, Offset, SeededRng};
+use auth::Secret;
 use protocol::messages::create_delegation_token_request::CreatableRenewers;
-use security::Secret;
 use std::collections::BTreeMap;
+use types::{Monotonic, Offset, SeededRng};
 
 const HOUR: i64 = 3_600_000;
 const DAY: i64 = 24 * HOUR;
@@ -11,7 +11,7 @@ const NOW: i64 = 1_000 * DAY;
 
 fn controller(tokens: Option<TokenRules>) -> Controller {
     let settings = Settings {
-        node_id: base::NodeId(1),
+        node_id: types::NodeId(1),
         cluster_id: "c".to_owned(),
         num_partitions: 1,
         default_replication_factor: 1,

@@ -2,7 +2,6 @@ mod records;
 
 use super::MetadataImage;
 use crate::Changes;
-use base::{LeaderEpoch, NodeId, Uuid};
 use proptest::prelude::*;
 use protocol::messages::begin_transaction_record::BeginTransactionRecord;
 use protocol::messages::config_record::ConfigRecord;
@@ -15,6 +14,7 @@ use protocol::messages::remove_topic_record::RemoveTopicRecord;
 use protocol::messages::topic_record::TopicRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::borrow::Cow;
+use types::{LeaderEpoch, NodeId, Uuid};
 
 fn topic(id: u128, name: &'static str) -> MetadataRecord<'static> {
     TopicRecord { name: Cow::Borrowed(name), topic_id: Uuid(id), ..TopicRecord::default() }.into()

@@ -10,10 +10,10 @@ use super::{Output, Quorum, ReplicaState, RequestId, TestFault};
 use crate::election_state::ElectionState;
 use crate::message::{FetchRequest, Request, Response, VoteRequest, VoteResponse, VoterOutcome};
 use crate::snapshot::SnapshotId;
-use base::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, Uuid};
 use record::control::Voter;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use types::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, Uuid};
 
 /// The most replicas that a leader keeps account of.
 const REPLICAS_MAX: usize = 1_000;

@@ -16,9 +16,9 @@ use crate::log_epochs::{EpochEnd, LogEpochs};
 use crate::message::{FetchRequest, FetchResponse, Request, Response};
 use crate::snapshot::SnapshotId;
 use crate::voters::{VoterHistory, VoterSet};
-use base::{LeaderEpoch, Monotonic, NodeId, Offset};
 use record::control::ControlType;
 use record::{BatchView, Batches};
+use types::{LeaderEpoch, Monotonic, NodeId, Offset};
 
 /// The records of a control batch may have at most this many bytes after decompression.
 const CONTROL_BYTES_MAX: usize = 1 << 20;

@@ -13,9 +13,9 @@ use super::election::Role;
 use super::{Output, Quorum, RequestId, TestFault, VoterState, add_control};
 use crate::message::{Request, Response, VoterChange, VoterOutcome};
 use crate::voters::VoterSet;
-use base::{NodeId, Offset};
 use record::BatchBuilder;
 use record::control::{ControlType, KRaftVersion, Voter};
+use types::{NodeId, Offset};
 
 impl Quorum {
     /// Takes over the voters that are in force now.

@@ -4,9 +4,9 @@ use super::{Input, Output, Quorum, RequestId, Settings, Timing};
 use crate::message::{FetchRequest, FetchResponse, Request, Response, VoteRequest};
 use crate::{ElectionState, EpochEnd, LogEpochs, VoterHistory, VoterSet};
 
-use base::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, Uuid};
 use record::control::{LeaderChange, Voter, Voters};
 use record::{BatchView, Batches};
+use types::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, Uuid};
 
 fn settings(voters: i32, dynamic: bool) -> Settings {
     let voter = |id: i32| Voter {

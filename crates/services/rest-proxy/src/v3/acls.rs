@@ -3,7 +3,7 @@
 use super::{Call, Routed};
 use crate::reply::{Failure, Reply};
 use authorizer::{Acl, Filter, Operation, Pattern, PatternFilter, Permission, ResourceType};
-use schemas::rest::decoded;
+use schema_formats::rest::decoded;
 use serde_json::{Value, json};
 
 /// The attributes of an ACL.

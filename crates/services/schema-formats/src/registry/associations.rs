@@ -4,9 +4,9 @@
 use super::record::{Key, TENANT};
 use super::state::State;
 use super::{Decision, Guid, Refusal, subject};
-use base::Timestamp;
 use serde_json::{Map, Value as Json, json};
 use std::sync::Arc;
+use types::Timestamp;
 
 /// A request that names the subjects of a topic.
 #[derive(Clone, Debug, PartialEq, Eq)]

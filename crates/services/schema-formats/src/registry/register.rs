@@ -8,9 +8,9 @@ use super::settings::Mode;
 use super::state::{Reference, State, Version, WhichVersion};
 use super::{Decision, Refusal, subject};
 use crate::schema::{Schema, SchemaType};
-use base::Timestamp;
 use serde_json::{Value as Json, json};
 use std::sync::Arc;
+use types::Timestamp;
 
 /// The property that a schema gets when its version is given.
 pub(super) const VERSION_PROPERTY: &str = "confluent:version";

@@ -10,11 +10,11 @@ use super::record::Key;
 use super::settings::{Config, Mode};
 use super::{Refusal, subject};
 use crate::schema::{Import, SchemaType};
-use base::Timestamp;
 use imbl::{OrdMap, OrdSet};
 use serde_json::{Value as Json, json};
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use types::Timestamp;
 
 /// Schemas refer to so many others at most, directly or not.
 const IMPORTS_MAX: usize = 1000;

@@ -3,8 +3,8 @@
 use super::{Change, NewSchema, Reference, State};
 use crate::avro::Form;
 use crate::data::Reader;
-use base::Timestamp;
 use serde_json::{Value as Json, json};
+use types::Timestamp;
 
 fn rows(text: &'static str) -> impl Iterator<Item = Json> {
     text.lines().map(|line| serde_json::from_str(line).expect("a line is JSON"))

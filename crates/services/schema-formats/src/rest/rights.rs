@@ -193,7 +193,7 @@ mod tests {
     use super::{Needed, Of};
     use crate::registry::State;
     use crate::rest::{Outcome, Request, respond};
-    use base::Timestamp;
+    use types::Timestamp;
 
     const REFERS: &str = r#"{"schema": "\"Id\"", "references": [{"name": "Id", "subject": "ids", "version": 1}]}"#;
 

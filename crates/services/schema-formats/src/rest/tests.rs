@@ -3,8 +3,8 @@
 
 use super::{Outcome, Request, Response, respond};
 use crate::registry::{Record, State};
-use base::Timestamp;
 use serde_json::{Value as Json, json};
+use types::Timestamp;
 
 /// The registry without its topic: records are only kept.
 #[derive(Default)]

@@ -8,7 +8,7 @@ use crate::relation::Relation;
 use crate::types::Type;
 use crate::value::{Row, Value};
 use std::sync::atomic::{AtomicU64, Ordering};
-use topology::{Fault, KeyValueStore, Processor, ProcessorContext, Record};
+use streams_dsl::{Fault, KeyValueStore, Processor, ProcessorContext, Record};
 
 impl Builder<'_> {
     /// All rows of these queries. It is a table if one of them is.

@@ -10,8 +10,8 @@ use crate::cast::text_of;
 use crate::json::{self, Times};
 use crate::types::Type;
 use crate::value::Value;
-use schemas::avro::Form;
-use schemas::{Schema, SchemaType, wire};
+use schema_formats::avro::Form;
+use schema_formats::{Schema, SchemaType, wire};
 use serde_json::Value as Json;
 use std::sync::Arc;
 

@@ -6,7 +6,7 @@
 
 use super::codec::Codec;
 use super::schema::WrittenSchema;
-use schemas::{Schema, SchemaType, wire};
+use schema_formats::{Schema, SchemaType, wire};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::sync::{Arc, Mutex, PoisonError};

@@ -2,7 +2,7 @@
 
 use super::{Layout, SchemaOptions};
 use crate::types::Type;
-use schemas::SchemaType;
+use schema_formats::SchemaType;
 use std::collections::BTreeSet;
 
 /// A schema that a registry has to know before values of a topic are written.

@@ -9,7 +9,7 @@ mod protobuf;
 
 use crate::decimal::DIGITS_MAX;
 use crate::types::Type;
-use schemas::Schema;
+use schema_formats::Schema;
 
 /// Parts that are nested deeper are read as JSON text.
 const DEPTH_MAX: usize = 32;

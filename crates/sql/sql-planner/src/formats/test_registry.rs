@@ -1,7 +1,7 @@
 //! A schema registry in memory, for tests of statements. It checks no compatibility.
 
 use super::{Schemas, WrittenSchema};
-use schemas::{Invalid, Schema};
+use schema_formats::{Invalid, Schema};
 use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 

@@ -1,9 +1,9 @@
 //! Formats with schemas, by the bytes that other programs write and read. `testdata/schemas.sql` has the statements.
 
 use crate::{Catalog, Inserted, Outcome, TestRegistry, WrittenSchema};
-use schemas::SchemaType;
+use schema_formats::SchemaType;
 use std::sync::Arc;
-use topology::{TestDriver, TestRecord};
+use streams_dsl::{TestDriver, TestRecord};
 
 /// A catalog whose registry has these Avro schemas, with ids from 1 on.
 fn catalog(schemas: &[(&str, &str)]) -> (Catalog, Arc<TestRegistry>) {
@@ -120,7 +120,7 @@ fn a_table_whose_keys_name_schemas_is_repartitioned_for_a_join() {
 struct Unreachable;
 
 impl crate::Schemas for Unreachable {
-    fn by_id(&self, _: i32) -> Result<Option<Arc<schemas::Schema>>, String> {
+    fn by_id(&self, _: i32) -> Result<Option<Arc<schema_formats::Schema>>, String> {
         Err("no answer".to_owned())
     }
 

@@ -1,9 +1,9 @@
 //! A query over the topics of the streams library's bench, run as its applications are.
 
 use crate::node::said;
-use queries::Error;
-use sql::{Catalog, Outcome};
+use sql_planner::{Catalog, Outcome};
 use streams::{App, Options};
+use thalweg_sql_server::Error;
 
 pub(crate) async fn run(bootstrap: &str, operation: &str, application: &str) -> Result<(), Error> {
     let query = match operation {

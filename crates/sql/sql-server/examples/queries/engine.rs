@@ -3,10 +3,10 @@
 use crate::node::{failed, said};
 use client::{Client, ClientOptions};
 use http_server::{Listener, Protection};
-use queries::{Engine, Error, answer_postgres, serve};
-use registry::{Anonymous, Cluster, Entrance};
+use schema_registry::{Anonymous, Cluster, Entrance};
 use std::io::Write;
 use std::path::Path;
+use thalweg_sql_server::{Engine, Error, answer_postgres, serve};
 use tokio::task::LocalSet;
 
 /// Says `ready`, and the ports of ksqlDB's API and of Postgres' clients.

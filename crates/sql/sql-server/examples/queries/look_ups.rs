@@ -2,8 +2,8 @@
 
 use crate::node::{Node, failed, said};
 use client::{Producer, ProducerOptions, ToSend};
-use queries::Error;
 use std::time::Duration;
+use thalweg_sql_server::Error;
 use tokio::time::{Instant, interval};
 
 const KEYS: u64 = 10_000;

@@ -12,7 +12,7 @@ mod node;
 mod rest;
 
 use node::said;
-use queries::Error;
+use thalweg_sql_server::Error;
 
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;

@@ -1,11 +1,11 @@
 //! A node and an engine, as processes, and the two ways to ask the engine.
 
 use client::{Client, ClientOptions};
-use queries::Error;
 use std::io::{BufRead, BufReader, Read, Write};
 use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::{Child, Command, Stdio};
+use thalweg_sql_server::Error;
 
 /// Ticks of `/proc/PID/stat` in a second; Linux tells programs no other number.
 const TICKS: f64 = 100.0;

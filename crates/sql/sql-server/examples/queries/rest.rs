@@ -2,8 +2,8 @@
 
 use crate::node::Node;
 use client::{Client, Consumer, ConsumerOptions, Isolation, Producer, ProducerOptions, Start, ToSend};
-use queries::Error;
 use std::time::Duration;
+use thalweg_sql_server::Error;
 use tokio::time::{Instant, sleep};
 
 /// Statements in one request.

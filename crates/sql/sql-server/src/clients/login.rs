@@ -1,9 +1,9 @@
 //! Runs the Postgres handshake on a socket.
 
+use auth::Accounts;
 use http_server::Stream;
-use net::TlsServer;
-use postgres::{Connection, Handshake, Key, Progress};
-use security::Accounts;
+use network::TlsServer;
+use pgwire::{Connection, Handshake, Key, Progress};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;

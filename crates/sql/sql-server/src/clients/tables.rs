@@ -3,8 +3,8 @@
 use super::{Client, Refused};
 use crate::error::Error;
 use crate::feed::Sink;
-use postgres::{Catalog, Column, Datum, Kind, Query, Relation, Scan};
-use sql::{Answer, Outcome, Source, Type, Value};
+use pgwire::{Catalog, Column, Datum, Kind, Query, Relation, Scan};
+use sql_planner::{Answer, Outcome, Source, Type, Value};
 use std::rc::Rc;
 use std::sync::Arc;
 
@@ -50,13 +50,13 @@ pub(super) fn value_of(value: &Value, of: &Type) -> Datum {
         Value::Int(number) => Datum::Int(i64::from(*number)),
         Value::BigInt(number) => Datum::Int(*number),
         Value::Double(number) => Datum::Float(*number),
-        Value::Decimal(_) => Datum::numeric(&sql::to_text(value, of)).unwrap_or_default(),
+        Value::Decimal(_) => Datum::numeric(&sql_planner::to_text(value, of)).unwrap_or_default(),
         Value::Text(text) => Datum::Text(Arc::clone(text)),
         Value::Bytes(bytes) => Datum::Bytes(Arc::clone(bytes)),
         Value::Date(days) => Datum::Date(*days),
         Value::Time(millis) => Datum::Time(i64::from(*millis) * 1000),
         Value::Timestamp(millis) => Datum::Timestamp(millis.saturating_mul(1000)),
-        Value::Array(_) | Value::Map(_) | Value::Struct(_) => Datum::text(sql::to_json(value, of)),
+        Value::Array(_) | Value::Map(_) | Value::Struct(_) => Datum::text(sql_planner::to_json(value, of)),
     }
 }
 
@@ -143,7 +143,7 @@ impl Client {
             }
         };
         let relations = self.session.catalog.sources().map(relation).collect();
-        let version = format!("PostgreSQL {} (Thalweg {})", postgres::VERSION, env!("CARGO_PKG_VERSION"));
+        let version = format!("PostgreSQL {} (Thalweg {})", pgwire::VERSION, env!("CARGO_PKG_VERSION"));
         let catalog = Rc::new(Catalog::new(relations, "thalweg", &version));
         self.catalog = Some((declared, Rc::clone(&catalog)));
         catalog

@@ -1,6 +1,6 @@
 //! Statements that are about the connection and not about data, by their words.
 
-use postgres::CopyFormat;
+use pgwire::CopyFormat;
 use std::time::Duration;
 
 /// A statement by its words; names and queries in it keep their form.
@@ -143,7 +143,7 @@ impl<'a> Words<'a> {
             "time zone" => "timezone",
             other => other,
         };
-        let value = postgres::setting(name)?;
+        let value = pgwire::setting(name)?;
         let shown = match name {
             "timezone" => "TimeZone",
             "datestyle" => "DateStyle",
@@ -161,7 +161,7 @@ impl<'a> Words<'a> {
 #[cfg(test)]
 mod tests {
     use super::Words;
-    use postgres::CopyFormat;
+    use pgwire::CopyFormat;
     use std::time::Duration;
 
     #[test]

@@ -9,12 +9,12 @@ use http_body_util::{BodyExt, Limited};
 use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
 use hyper::{Method, Request, StatusCode, Uri};
 use hyper_util::rt::TokioIo;
-use net::{TlsClient, TlsSettings};
+use network::{TlsClient, TlsSettings};
 use parking_lot::Mutex;
-use schemas::{Import, Schema, SchemaType};
+use schema_formats::{Import, Schema, SchemaType};
 use serde::Deserialize;
 use serde_json::json;
-use sql::WrittenSchema;
+use sql_planner::WrittenSchema;
 use std::error::Error;
 use std::sync::Arc;
 use std::time::Duration;
@@ -156,7 +156,7 @@ impl RemoteRegistry {
     }
 }
 
-impl sql::Schemas for RemoteRegistry {
+impl sql_planner::Schemas for RemoteRegistry {
     fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, String> {
         self.cache.lock().get(id, || self.fetch(id))
     }
@@ -193,7 +193,7 @@ fn encoded(subject: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::RemoteRegistry;
-    use sql::Schemas;
+    use sql_planner::Schemas;
     use std::io::{BufRead, BufReader, Write};
     use std::net::TcpListener;
 

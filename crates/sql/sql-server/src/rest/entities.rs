@@ -7,7 +7,7 @@ use crate::session::Session;
 use crate::statements::Changed;
 use client::Admin;
 use serde_json::{Map, Value as Json, json};
-use sql::{About, Outcome, Source, Type};
+use sql_planner::{About, Outcome, Source, Type};
 use std::sync::Arc;
 
 /// A statement that has changed something.

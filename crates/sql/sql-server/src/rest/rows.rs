@@ -5,7 +5,7 @@ use crate::error::Error;
 use crate::feed::Sink;
 use http_server::{Body, Response, Sender};
 use serde_json::{Value as Json, json};
-use sql::{Type, Value};
+use sql_planner::{Type, Value};
 use tokio::sync::oneshot;
 
 /// Larger answers are refused before they are sent: they stand in memory.
@@ -70,7 +70,7 @@ impl Rows {
     pub(super) fn take(&mut self, row: &[Value]) {
         self.count += 1;
         let cells: Vec<String> =
-            row.iter().zip(&self.types).map(|(value, of)| sql::to_readable_json(value, of)).collect();
+            row.iter().zip(&self.types).map(|(value, of)| sql_planner::to_readable_json(value, of)).collect();
         let cells = cells.join(",");
         match self.form {
             Form::Lines | Form::Array => self.next(&format!("[{cells}]")),

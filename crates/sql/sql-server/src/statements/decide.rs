@@ -9,7 +9,7 @@ use crate::running::no_query;
 use crate::session;
 use crate::topics::Topics;
 use authorizer::{Operation, Resource};
-use sql::{Catalog, Outcome, Persistent, Steer};
+use sql_planner::{Catalog, Outcome, Persistent, Steer};
 use std::sync::Arc;
 
 /// The limit on the stored streams, tables, types and queries of one user, in bytes.

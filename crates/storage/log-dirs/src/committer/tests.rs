@@ -1,9 +1,9 @@
 use super::{Commit, Committer, LAG_MS_MAX};
-use base::{Clock, Monotonic, Offset};
 use parking_lot::Mutex;
+use partition_log::{DiskError, SyncTicket};
 use std::sync::Arc;
-use storage::{DiskError, SyncTicket};
-use testing::ManualClock;
+use test_util::ManualClock;
+use types::{Clock, Monotonic, Offset};
 
 #[derive(Default)]
 struct Member {

@@ -4,9 +4,9 @@
 //! often than once in 10^13 cleanings of ten million keys. Such keys cannot be made without the secret that the hash is
 //! keyed with, which every cleaning has anew. (Kafka keeps 16 bytes of MD5 and 8 of offset, without a secret.)
 
-use base::Offset;
 use siphasher::sip128::{Hasher128, SipHasher13};
 use std::hash::Hasher;
+use types::Offset;
 
 /// Bytes of a place in the table.
 const SLOT: usize = 16;
@@ -225,8 +225,8 @@ fn insert(slots: &mut [Slot], mut slot: Slot) -> bool {
 #[cfg(test)]
 mod tests {
     use super::{KeyMap, Slot, insert};
-    use base::{Offset, SeededRng};
     use std::collections::BTreeMap;
+    use types::{Offset, SeededRng};
 
     fn put(map: &mut KeyMap, key: &[u8], offset: Offset) -> bool {
         map.note(key, offset) && map.settle()

@@ -7,10 +7,10 @@ use crate::error::DiskError;
 use crate::folder::Folder;
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
 use crate::log::CLEANED;
-use base::{Offset, Timestamp};
 use record::BatchHeader;
 use std::path::PathBuf;
 use std::sync::Arc;
+use types::{Offset, Timestamp};
 
 /// Bytes that are gathered before they are written. The disk takes them at once, and a producer's sync waits for no
 /// more than these: with 1 MiB its p99 was twice as long.

@@ -1,9 +1,9 @@
 //! The transactions that a cleaning meets: which are aborted, and which markers are of no more use.
 
 use crate::TxnEntry;
-use base::{Offset, ProducerId};
 use record::BatchHeader;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use types::{Offset, ProducerId};
 
 /// The transactions of a log, as far as its batches were read.
 #[derive(Debug, Default)]

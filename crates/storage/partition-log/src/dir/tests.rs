@@ -1,8 +1,8 @@
 use super::{CleanShutdown, LogDir, MetaProperties, PartitionDir, is_blank, parse_partition_dir};
 use crate::{Disk, FaultyMemDisk, OpenMode};
-use base::{TopicPartition, Uuid};
 use std::path::Path;
 use std::sync::Arc;
+use types::{TopicPartition, Uuid};
 
 fn formatted() -> (Arc<dyn Disk>, MetaProperties) {
     let disk: Arc<dyn Disk> = Arc::new(FaultyMemDisk::new(1));

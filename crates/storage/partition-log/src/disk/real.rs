@@ -5,7 +5,6 @@ mod removal;
 mod write_back;
 
 use super::{Disk, DiskFile, DiskLock, Entry, OpenMode, Space, slices};
-use base::Timestamp;
 use rustix::fs::Advice;
 use rustix::io::ReadWriteFlags;
 use rustix::process::{Resource, Rlimit};
@@ -18,6 +17,7 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, Mutex, PoisonError};
 use std::time::SystemTime;
+use types::Timestamp;
 
 /// Larger writes into the page cache gain little. They need large folios, which a virtual machine often has to get
 /// back from its host first, at ten times the CPU.

@@ -4,12 +4,12 @@
 //! what the wrapper changes. A segment is opened, and a file read whole or replaced, by the wrapper's `open`.
 
 use super::{Disk, DiskFile, DiskLock, Entry, OpenMode, SegmentReader, Space, first_reader};
-use base::Timestamp;
 use std::fmt::Debug;
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::Arc;
+use types::Timestamp;
 
 /// A [`Disk`] over another one: what a method does and which errors it has stands there.
 pub trait DiskWrapper: Send + Sync + Debug {

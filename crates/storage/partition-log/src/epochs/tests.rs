@@ -1,7 +1,7 @@
 use super::{EpochEntry, LeaderEpochs};
 use crate::{Disk, FaultyMemDisk};
-use base::{LeaderEpoch, Offset};
 use std::path::Path;
+use types::{LeaderEpoch, Offset};
 
 fn epochs(pairs: &[(i32, i64)]) -> LeaderEpochs {
     let mut epochs = LeaderEpochs::default();

@@ -4,7 +4,7 @@ use super::Log;
 use crate::TxnEntry;
 use crate::disk::OpenMode;
 use crate::error::DiskError;
-use base::Offset;
+use types::Offset;
 
 impl Log {
     /// The transactions that were aborted and overlap the offsets from `from` to `upper` (exclusive).

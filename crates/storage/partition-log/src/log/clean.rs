@@ -11,10 +11,10 @@ use crate::error::{DiskError, ReadError};
 use crate::index::Index;
 use crate::producers::SNAPSHOT;
 use crate::segment::Segment;
-use base::{Offset, Timestamp};
 use std::io::ErrorKind;
 use std::path::PathBuf;
 use std::sync::Arc;
+use types::{Offset, Timestamp};
 
 /// How much of a log could be cleaned.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

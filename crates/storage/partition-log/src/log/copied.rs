@@ -3,7 +3,7 @@
 use super::Log;
 use crate::error::AppendError;
 use crate::segment::Write;
-use base::{Offset, Timestamp};
+use types::{Offset, Timestamp};
 
 impl Log {
     /// Appends batches that carry their offsets and epochs, without a gap: those of the metadata log.

@@ -7,9 +7,9 @@ use crate::epochs::LeaderEpochs;
 use crate::error::{DiskError, LogError};
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::Segment;
-use base::Offset;
 use std::path::Path;
 use std::sync::Arc;
+use types::Offset;
 
 impl Log {
     /// Removes segments, the last one first, so that a crash midway leaves a log without a hole.

@@ -5,9 +5,9 @@ use crate::disk::Disk;
 use crate::error::{DiskError, LogError};
 use crate::file_names::offset_of_file;
 use crate::segment::Segment;
-use base::Offset;
 use std::collections::BTreeMap;
 use std::path::Path;
+use types::Offset;
 
 /// Suffixes of files that only an interrupted operation leaves. See also `swap`.
 const LEFTOVERS: &[&str] = &["deleted", "cleaned", "tmp"];

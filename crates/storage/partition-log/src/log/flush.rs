@@ -12,9 +12,9 @@ use crate::file_names::offset_of_file;
 use crate::producers::SNAPSHOT;
 use crate::ticket::{FlushTicket, SyncTicket, WriteAheadKey};
 use crate::write_ahead::WriteAhead;
-use base::{Offset, Uuid};
 use std::path::PathBuf;
 use std::sync::Arc;
+use types::{Offset, Uuid};
 
 impl Log {
     /// Lets commits put the log's bytes into its log dir's write-ahead file, as bytes of the topic `topic_id`, whose id

@@ -7,9 +7,9 @@
 use super::{FoundTimestamp, Log};
 use crate::error::ReadError;
 use crate::segment::Located;
-use base::{Offset, Timestamp};
 use std::ops::ControlFlow;
 use std::sync::Arc;
+use types::{Offset, Timestamp};
 
 /// A batch's largest timestamp, and the batch's last offset.
 type Newest = (Timestamp, Offset);

@@ -12,9 +12,9 @@ use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{Index, OffsetEntry};
 use crate::producers::ProducerStates;
 use crate::segment::{Segment, is_in_reach};
-use base::{LeaderEpoch, Offset};
 use std::path::Path;
 use std::sync::Arc;
+use types::{LeaderEpoch, Offset};
 
 impl Log {
     /// Makes the log of a new partition, beginning at offset 0.

@@ -5,11 +5,11 @@ use crate::commit::sync_files;
 use crate::disk::{OpenMode, SegmentReader};
 use crate::error::{DiskError, ReadError};
 use crate::segment::Located;
-use base::{LeaderEpoch, Offset, Timestamp};
 use record::{BatchView, Scratch, TimestampType};
 use std::ops::ControlFlow;
 use std::path::PathBuf;
 use std::sync::Arc;
+use types::{LeaderEpoch, Offset, Timestamp};
 
 /// Where the topic's id stands until it is synced.
 const TOPIC_ID_BESIDE: &str = "partition.metadata.tmp";
@@ -186,7 +186,7 @@ impl Log {
     ///
     /// # Errors
     /// Disk errors; a malformed file.
-    pub fn read_topic_id(&self) -> Result<Option<base::Uuid>, crate::LogError> {
+    pub fn read_topic_id(&self) -> Result<Option<types::Uuid>, crate::LogError> {
         crate::topic_id::topic_id(self.disk.as_ref(), &self.folder.path())
     }
 
@@ -195,7 +195,7 @@ impl Log {
     ///
     /// # Errors
     /// Disk errors.
-    pub fn write_topic_id(&mut self, id: base::Uuid) -> Result<(), DiskError> {
+    pub fn write_topic_id(&mut self, id: types::Uuid) -> Result<(), DiskError> {
         let beside = self.write_topic_id_beside(id)?;
         sync_files(self.disk.as_ref(), &self.folder.path(), std::slice::from_ref(&beside))?;
         self.name_topic_id()
@@ -206,7 +206,7 @@ impl Log {
     ///
     /// # Errors
     /// Disk errors.
-    pub fn write_topic_id_beside(&mut self, id: base::Uuid) -> Result<PathBuf, DiskError> {
+    pub fn write_topic_id_beside(&mut self, id: types::Uuid) -> Result<PathBuf, DiskError> {
         let beside = self.folder.join(TOPIC_ID_BESIDE);
         let text = crate::topic_id::text(id);
         let file = self.disk.open(&beside, OpenMode::Truncate).map_err(DiskError::on("create", &beside))?;

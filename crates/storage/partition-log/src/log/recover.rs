@@ -13,9 +13,9 @@ use crate::error::{DiskError, LogError, ReadError};
 use crate::index::{Index, OffsetEntry, TimeEntry};
 use crate::segment::Segment;
 use crate::sound::{BadBatch, Window};
-use base::{Offset, Timestamp};
 use record::BatchHeader;
 use std::sync::Arc;
+use types::{Offset, Timestamp};
 
 /// The work that opening a log took.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]

@@ -5,8 +5,8 @@ use super::files::Files;
 use super::open::as_log_error;
 use crate::error::{DiskError, LogError};
 use crate::producers::ProducerStates;
-use base::{Offset, Timestamp};
 use std::sync::Arc;
+use types::{Offset, Timestamp};
 
 impl Log {
     /// The producers' state: the newest sound snapshot, and the batches after it. After a crash snapshots above

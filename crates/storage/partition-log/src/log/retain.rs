@@ -6,9 +6,9 @@ use crate::deletion::{Deletion, GivenUp};
 use crate::error::{DiskError, ReadError};
 use crate::producers::SNAPSHOT;
 use crate::segment::Segment;
-use base::{ErrorCode, Offset, Refusal, Timestamp};
 use std::path::PathBuf;
 use std::sync::Arc;
+use types::{ErrorCode, Offset, Refusal, Timestamp};
 
 /// A new segment is begun only to give back at least so many bytes of the active one: it costs a few files of its own.
 const WORTH_ROLLING_BYTES: u64 = 1 << 20;

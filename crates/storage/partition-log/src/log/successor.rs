@@ -6,9 +6,9 @@ use crate::error::{DiskError, LogError};
 use crate::folder::Folder;
 use crate::producers::ProducerStates;
 use crate::write_ahead::WriteAhead;
-use base::{Offset, Uuid};
 use std::path::Path;
 use std::sync::Arc;
+use types::{Offset, Uuid};
 
 /// Lies in the folder of a log that was moved until the one that it comes from has lost its name. After a crash in
 /// between there are two folders of one name, and this file tells that both have all records.

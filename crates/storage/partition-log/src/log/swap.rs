@@ -11,8 +11,8 @@ use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
 use crate::file_names::offset_of_file;
 use crate::sound::{BadBatch, Window};
-use base::Offset;
 use std::path::Path;
+use types::Offset;
 
 pub(crate) const SWAP: &str = ".swap";
 pub(crate) const CLEANED: &str = ".cleaned";

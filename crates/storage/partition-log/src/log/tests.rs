@@ -1,10 +1,10 @@
 use super::{Log, LogConfig, LogOptions, Recovery};
 use crate::{AppendError, Disk, FaultyMemDisk, LogError, OpenMode, ReadError, SyncTicket, commit};
-use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use proptest::prelude::*;
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::path::Path;
 use std::sync::Arc;
+use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 mod buffered;
 mod copied;

@@ -8,9 +8,9 @@ use crate::disk::{Disk, SegmentReader};
 use crate::epochs::{self, LeaderEpochs};
 use crate::error::{DiskError, LogError, ReadError};
 use crate::producers::{ProducerStates, SNAPSHOT};
-use base::{Offset, Timestamp};
 use std::path::PathBuf;
 use std::sync::Arc;
+use types::{Offset, Timestamp};
 
 /// A segment that takes no more records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

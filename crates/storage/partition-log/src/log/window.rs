@@ -8,10 +8,10 @@
 use super::Log;
 use crate::error::{AppendError, ReadError};
 use crate::producers::{ProducerBatch, ProducerRefusal};
-use base::{Offset, ProducerEpoch, ProducerId};
 use record::BatchHeader;
 use std::collections::VecDeque;
 use std::sync::Arc;
+use types::{Offset, ProducerEpoch, ProducerId};
 
 /// Bytes of the log before a producer's last batch that are searched. Batches that were in flight together lie close
 /// together.

@@ -1,6 +1,6 @@
 //! The bytes of one file: what a process reads, what is on the platter, and what lies between.
 
-use base::{SeededRng, Timestamp};
+use types::{SeededRng, Timestamp};
 
 /// Something that was done to a file and not synced.
 #[derive(Clone, Debug)]

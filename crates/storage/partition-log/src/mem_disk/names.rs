@@ -3,10 +3,10 @@
 //! The names of one folder reach the platter in the order in which they were changed, as a journal writes them; nothing
 //! orders two folders. Folders right below the root are mount points: they are there for good.
 
-use base::SeededRng;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::path::{Component, Path};
+use types::SeededRng;
 
 /// The file or folder that a name stands for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

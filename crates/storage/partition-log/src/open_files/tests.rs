@@ -3,11 +3,11 @@ use crate::{
     Committed, Deletion, Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, Log, LogConfig, LogOptions,
     OpenMode, SyncTicket, WriteAhead, commit,
 };
-use base::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::io;
 use std::path::Path;
 use std::sync::Arc;
+use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
 const ROOT: &str = "/d";
 const LOGS: usize = 100;

@@ -1,8 +1,8 @@
 //! The `.snapshot` file: version i16, CRC-32C of what follows, count i32, then an entry a producer.
 
 use super::{ProducerBatch, ProducerEntry, ProducerStates};
-use base::{Offset, ProducerEpoch, ProducerId, Timestamp};
 use record::crc32c;
+use types::{Offset, ProducerEpoch, ProducerId, Timestamp};
 
 const VERSION: i16 = 1;
 const ENTRY: usize = 46;

@@ -1,6 +1,6 @@
 use super::{ProducerRefusal, ProducerStates};
-use base::{Monotonic, Offset, ProducerEpoch, ProducerId, Timestamp};
 use record::{BatchBuilder, BatchHeader, BatchOptions, NewRecord};
+use types::{Monotonic, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// The broker's time, which is also the records'.
 const NOW: Timestamp = Timestamp(1_000);

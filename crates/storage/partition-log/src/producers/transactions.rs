@@ -5,8 +5,8 @@
 //! locked meanwhile; should the transaction end before its batch is appended, the answer is worth nothing.
 
 use super::{ProducerRefusal, ProducerStates};
-use base::{Offset, ProducerEpoch, ProducerId};
 use record::BatchHeader;
+use types::{Offset, ProducerEpoch, ProducerId};
 
 /// A transaction that has written nothing here yet, as it was when its coordinator was asked about it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

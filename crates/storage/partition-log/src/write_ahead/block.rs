@@ -3,9 +3,9 @@
 use super::ALIGN;
 use crate::disk::DiskFile;
 use crate::ticket::{UnsyncedWrite, WriteAheadKey};
-use base::{Offset, Uuid};
 use record::crc32c;
 use std::io;
+use types::{Offset, Uuid};
 
 const MAGIC: &[u8; 8] = b"thalwal1";
 const CONTROL_MAGIC: &[u8; 8] = b"thalctl1";

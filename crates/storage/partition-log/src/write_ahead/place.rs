@@ -14,10 +14,10 @@ use crate::folder::Folder;
 use crate::index::{Index, OffsetEntry};
 use crate::segment::Segment;
 use crate::sound::{BadBatch, Window};
-use base::Offset;
 use record::BatchHeader;
 use std::path::PathBuf;
 use std::sync::Arc;
+use types::Offset;
 
 /// A segment to which bytes go back.
 pub(super) struct Place<'d> {

@@ -13,10 +13,10 @@ use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
 use crate::folder::Folder;
 use crate::topic_id::{Owner, owner_known};
-use base::{Offset, Uuid};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use types::{Offset, Uuid};
 
 /// The name that a write-ahead file gets which was not put back as a whole. The next one takes its place.
 pub const PASSED_BY_FILE: &str = "thalweg.wal.stale";

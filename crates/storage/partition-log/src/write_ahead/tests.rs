@@ -5,10 +5,10 @@ mod model;
 use super::{AREAS_AT, WRITE_AHEAD_FILE, WriteAhead};
 use crate::mem_disk::DiskFault;
 use crate::{Committed, Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, SyncTicket, commit, replay};
-use base::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
 const AREA: u64 = 128 << 10;
 
@@ -124,7 +124,7 @@ fn many_dirty_segments_cost_one_sync() {
 fn small_rounds_of_one_segment_use_it_only_while_they_follow_each_other_closely() {
     let disk = FaultyMemDisk::new(1);
     let (write_ahead, mut logs) = logs(&disk, 1);
-    let mut now = base::Monotonic::default();
+    let mut now = types::Monotonic::default();
     let mut round_after = |millis, size| {
         now = now.plus_millis(millis);
         write_ahead.on_round(now);

@@ -81,7 +81,7 @@ mod tests {
     use super::{Named, object_key, reference};
     use crate::Place;
     use crate::remote_log::tests::segment;
-    use base::Uuid;
+    use types::Uuid;
 
     /// As `SegmentCustomMetadataSerdeTest` of the plug-in has it: eleven bytes for a size of 100 and the key `foo`.
     #[test]

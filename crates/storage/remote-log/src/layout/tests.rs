@@ -1,6 +1,6 @@
 use super::{BadObject, Chunks, IndexKind, Indexes, Manifest, object_key, open_chunk, seal_chunk};
 use crate::{Place, RemoteSegment, SegmentState};
-use base::{LeaderEpoch, NodeId, Offset, Timestamp};
+use types::{LeaderEpoch, NodeId, Offset, Timestamp};
 
 macro_rules! vector {
     ($file:literal) => {

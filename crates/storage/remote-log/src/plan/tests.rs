@@ -1,7 +1,7 @@
 use super::{LocalLog, LocalSegment, Plan, Policy, plan};
 use crate::remote_log::tests::{change, copied, lineage, segment};
 use crate::{Event, RemoteLog, SegmentState};
-use base::{NodeId, Offset, Timestamp, Uuid};
+use types::{NodeId, Offset, Timestamp, Uuid};
 
 const ME: NodeId = NodeId(1);
 const KEEP_ALL: Policy =

@@ -1,6 +1,6 @@
 use super::{Event, Place, decode, encode, metadata_partition};
 use crate::{DeletionState, SegmentState};
-use base::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
+use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 fn bytes(hex: &str) -> Vec<u8> {
     (0..hex.len() / 2).map(|at| u8::from_str_radix(&hex[2 * at..2 * at + 2], 16).unwrap()).collect()

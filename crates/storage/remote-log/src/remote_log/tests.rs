@@ -1,6 +1,6 @@
 use super::RemoteLog;
 use crate::{Event, Lineage, RemoteSegment, SegmentState};
-use base::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
+use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// A copy of some offsets, with the epochs that it was written in.
 pub(crate) fn segment(id: u128, range: (i64, i64), epochs: &[(i32, i64)]) -> RemoteSegment {

@@ -2,13 +2,13 @@ mod s3;
 
 use super::{Fault, Source, Store};
 use crate::{Copied, EncryptionSettings, KeyFiles, Reader, StoreSettings};
-use base::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 use record::{BatchBuilder, BatchOptions, NewRecord};
+use remote_log::layout::Indexes;
+use remote_log::{Place, RemoteSegment, SegmentState};
 use std::io;
 use std::sync::Arc;
-use testing::Scratch;
-use tiers::layout::Indexes;
-use tiers::{Place, RemoteSegment, SegmentState};
+use test_util::Scratch;
+use types::{LeaderEpoch, NodeId, Offset, Timestamp, Uuid};
 
 /// A segment file in memory.
 struct File(Vec<u8>);
@@ -132,7 +132,7 @@ fn a_read_gives_the_batches_before_a_chunk_that_fails() {
         let (store, reader) = open(StoreSettings { chunk_bytes: 100, ..StoreSettings::folder(&*scratch) });
         let (copied, file, indexes) = segment(0, 20, b"some value");
         store.put((&copied.place, &copied.segment), &file, &indexes, u64::MAX).await.unwrap();
-        let object = tiers::layout::object_key("", &copied.place, &copied.segment, tiers::layout::LOG);
+        let object = remote_log::layout::object_key("", &copied.place, &copied.segment, remote_log::layout::LOG);
         std::fs::write(scratch.join(object), &file.0[..1_000]).unwrap();
         assert_eq!(reader.read(&copied, Offset(0), 1 << 20, true).await.unwrap().len(), 1_000);
         let batch_that_is_cut = 1_000 / (file.0.len() / 20);
@@ -212,8 +212,8 @@ fn objects_of_the_plug_in_are_read() {
             let scratch = Scratch::new("stores");
             let encryption = Some(keys("key-1", None));
             let (_, reader) = open(StoreSettings { encryption, ..StoreSettings::folder(&*scratch) });
-            for suffix in tiers::layout::SUFFIXES {
-                let to = scratch.join(tiers::layout::object_key("", &copied.place, &copied.segment, suffix));
+            for suffix in remote_log::layout::SUFFIXES {
+                let to = scratch.join(remote_log::layout::object_key("", &copied.place, &copied.segment, suffix));
                 std::fs::create_dir_all(to.parent().unwrap()).unwrap();
                 std::fs::copy(vectors.join(variant).join(format!("segment.{suffix}")), to).unwrap();
             }

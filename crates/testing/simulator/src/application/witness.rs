@@ -1,7 +1,6 @@
 //! Writes the words that the application counts, and in the end compares its results with the topic of words.
 
 use super::PAUSE;
-use base::{ErrorCode, SeededRng};
 use client::{Admin, Client, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, Start, ToSend};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -10,6 +9,7 @@ use std::rc::Rc;
 use std::time::Duration;
 use streams::Handle;
 use tokio::sync::watch;
+use types::{ErrorCode, SeededRng};
 
 pub(super) const WORDS: &str = "words";
 pub(super) const COUNTS: &str = "counts";

@@ -5,7 +5,6 @@
 use super::{Client, Cx, STATIC_TOPICS, Wire, decode, is_elsewhere, pick};
 use crate::model::{Change, Key, Topic};
 use crate::world::{LEDGER, tiered_configs};
-use base::{ErrorCode, Monotonic, SeededRng, Uuid};
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};
@@ -17,6 +16,7 @@ use protocol::messages::incremental_alter_configs_request::{
 use protocol::messages::metadata_request::MetadataRequest;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::{ErrorCode, Monotonic, SeededRng, Uuid};
 
 /// Topics that come and go.
 const NAMES: [&str; 3] = ["north", "south", "east"];
@@ -275,7 +275,7 @@ impl Admin {
         let mut topics = BTreeMap::new();
         for topic in answer.topics.iter().filter(|topic| !topic.is_internal) {
             let name = topic.name.as_deref().unwrap_or_default().to_owned();
-            if name == LEDGER || name == tiers::METADATA_TOPIC {
+            if name == LEDGER || name == remote_log::METADATA_TOPIC {
                 continue;
             }
             let partitions = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);

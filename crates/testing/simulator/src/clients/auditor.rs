@@ -4,13 +4,13 @@ use super::teller::NUMBER;
 use super::{Client, Cx, Wire, decode, is_elsewhere, plain_fetch};
 use crate::controls::Control;
 use crate::model::{Entry, Key};
-use base::{ErrorCode, Monotonic, SeededRng};
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::{AbortedTransaction, PartitionData};
 use protocol::wire::Records;
 use record::Batches;
 use record::control::ControlType;
 use std::collections::BTreeSet;
+use types::{ErrorCode, Monotonic, SeededRng};
 
 /// A record of the simulator decompresses to far less.
 const RECORD_BYTES_MAX: usize = 1 << 20;

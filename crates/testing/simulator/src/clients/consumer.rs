@@ -3,7 +3,6 @@
 
 use super::{Client, Cx, STATIC_TOPICS, Wire, decode, is_elsewhere, pick};
 use crate::model::{Branch, Floor, Key};
-use base::{ErrorCode, Monotonic, SeededRng};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -11,6 +10,7 @@ use protocol::wire::Records;
 use record::Batches;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::{ErrorCode, Monotonic, SeededRng};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;

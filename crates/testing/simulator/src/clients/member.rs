@@ -2,7 +2,6 @@
 
 use super::{Client, Cx, STATIC_TOPICS, Wire, decode};
 use crate::model::Handle;
-use base::{ErrorCode, Monotonic, SeededRng};
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::join_group_request::{JoinGroupRequest, JoinGroupRequestProtocol};
 use protocol::messages::join_group_response::JoinGroupResponse;
@@ -13,6 +12,7 @@ use protocol::messages::offset_commit_request::{
 use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::messages::sync_group_request::{SyncGroupRequest, SyncGroupRequestAssignment};
 use std::borrow::Cow;
+use types::{ErrorCode, Monotonic, SeededRng};
 
 const GROUP: &str = "crew";
 const TOPIC: &str = STATIC_TOPICS[0];

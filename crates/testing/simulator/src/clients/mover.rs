@@ -3,7 +3,6 @@
 
 use super::{Client, Cx, Wire, decode, pick};
 use crate::model::Key;
-use base::{ErrorCode, Monotonic, SeededRng};
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,
 };
@@ -11,6 +10,7 @@ use protocol::messages::alter_replica_log_dirs_request::{
     AlterReplicaLogDir, AlterReplicaLogDirTopic, AlterReplicaLogDirsRequest,
 };
 use std::borrow::Cow;
+use types::{ErrorCode, Monotonic, SeededRng};
 
 const TIMEOUT_MS: i32 = 10_000;
 /// Most moves are over before the next one begins; some are not.

@@ -5,7 +5,6 @@ use super::{Client, Cx, STATIC_TOPICS, Wire, decode, pick};
 use crate::controls::Control;
 use crate::model::Key;
 use crate::options::Options;
-use base::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng};
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::PartitionProduceResponse;
@@ -13,6 +12,7 @@ use protocol::wire::Records;
 use record::{BatchBuilder, BatchOptions, Codec, Compression, NewRecord};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, VecDeque};
+use types::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng};
 
 /// Batches in flight: Kafka's limit for idempotence.
 const IN_FLIGHT_MAX: usize = 5;
@@ -149,7 +149,7 @@ impl Producer {
             timeout_ms: 500 + self.rng.below(20_000) as i32,
             topic_data: vec![TopicProduceData {
                 name: if self.version >= 13 { Cow::Borrowed("") } else { Cow::Borrowed(&batch.topic) },
-                topic_id: if self.version >= 13 { batch.key.0 } else { base::Uuid::ZERO },
+                topic_id: if self.version >= 13 { batch.key.0 } else { types::Uuid::ZERO },
                 partition_data: vec![PartitionProduceData {
                     index: batch.key.1,
                     records: Records::Bytes(Cow::Borrowed(&batch.bytes)),

@@ -3,13 +3,13 @@
 use super::{Client, Cx, STATIC_TOPICS, Wire, decode, is_elsewhere, pick, read};
 use crate::controls::Control;
 use crate::model::{Asked, Key};
-use base::{ErrorCode, Monotonic, SeededRng, Uuid};
 use protocol::messages::share_acknowledge_request::{self as acknowledge, ShareAcknowledgeRequest};
 use protocol::messages::share_fetch_request::{FetchPartition, FetchTopic, ShareFetchRequest};
 use protocol::messages::share_fetch_response::PartitionData;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::wire::Records;
 use std::borrow::Cow;
+use types::{ErrorCode, Monotonic, SeededRng, Uuid};
 
 pub(crate) const SHARE_GROUP: &str = "shift";
 const SHARED: &str = STATIC_TOPICS[1];

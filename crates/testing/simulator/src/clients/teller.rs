@@ -4,7 +4,6 @@
 //! Its connection breaks like any other, and what it had sent may arrive later: in the next transaction (R33, R34).
 
 use super::{Client, Cx, Wire, decode};
-use base::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng, Uuid};
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
@@ -12,6 +11,7 @@ use protocol::wire::Records;
 use record::{BatchBuilder, BatchOptions, Header, NewRecord};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::{ErrorCode, Monotonic, ProducerEpoch, ProducerId, SeededRng, Uuid};
 
 /// Keys of each producer, which no other writes to.
 const KEYS: u8 = 6;

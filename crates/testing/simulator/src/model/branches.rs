@@ -4,11 +4,11 @@
 //! All of them are seen from outside: in what the nodes say of their partitions and of the quorum, step by step.
 
 use super::Key;
-use base::{LeaderEpoch, NodeId, Offset, Uuid};
 use metadata::{MetadataImage, PartitionRegistration};
 use server::PartitionView;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use types::{LeaderEpoch, NodeId, Offset, Uuid};
 
 /// A situation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -188,7 +188,7 @@ impl Branches {
         self.told.iter().flat_map(|line| [line.as_str(), "\n"]).collect()
     }
 
-    fn tell_quorum(&mut self, at: usize, quorum: &quorum::Status) {
+    fn tell_quorum(&mut self, at: usize, quorum: &raft_runtime::Status) {
         let now = (quorum.epoch, quorum.leader, quorum.high_watermark);
         if self.last_told.insert(at, now) == Some(now) {
             return;
@@ -204,7 +204,7 @@ impl Branches {
         }
     }
 
-    pub(crate) fn look_at_quorum(&mut self, at: usize, quorum: &quorum::Status) {
+    pub(crate) fn look_at_quorum(&mut self, at: usize, quorum: &raft_runtime::Status) {
         self.tell_quorum(at, quorum);
         let node = NodeId(i32::try_from(at + 1).unwrap_or(0));
         let leads = quorum.leader == node;

@@ -3,11 +3,11 @@
 //! log to the same state (I7), in which ISR and ELR fit together (I8).
 
 use super::Key;
-use base::{NodeId, Offset, Uuid};
 use metadata::{MetadataImage, PartitionRegistration};
 use server::PartitionView;
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
+use types::{NodeId, Offset, Uuid};
 
 /// `min.insync.replicas` of every topic of a cluster.
 const IN_SYNC_MIN: usize = 2;

@@ -1,9 +1,9 @@
 //! Committed records are the same on all nodes and stay committed, in partitions (I5) and in the metadata log (I9).
 
 use super::Key;
-use base::{LeaderEpoch, NodeId, Offset};
-use quorum::Status;
+use raft_runtime::Status;
 use std::collections::BTreeMap;
+use types::{LeaderEpoch, NodeId, Offset};
 
 /// The records that nodes have taken for committed.
 #[derive(Debug, Default)]

@@ -3,8 +3,8 @@
 //! Each producer has keys of its own and one transaction after the other, and asks for the outcome of each until it is
 //! told. So what each key must hold in the end is known, however often the node has ended and whatever was cleaned.
 
-use base::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
+use types::Uuid;
 
 /// The state of a transaction, as far as its producer knows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! One partition's log as the model knows it.
 
 use super::transcript::{Source, Transcript};
-use history::Tick;
+use history_checker::Tick;
 use std::collections::{BTreeMap, BTreeSet};
 
 /// A record that was sent.

@@ -2,10 +2,10 @@
 //! all that was confirmed (I2).
 
 use super::Key;
-use base::NodeId;
 use metadata::PartitionRegistration;
 use server::PartitionView;
 use std::collections::BTreeMap;
+use types::NodeId;
 
 /// The leaders that were seen.
 #[derive(Debug, Default)]
@@ -36,7 +36,7 @@ impl Replicas {
         self.moves.get(&key).is_none_or(is)
     }
 
-    pub(crate) fn look_at_quorum(&mut self, at: usize, quorum: &quorum::Status) -> Result<(), String> {
+    pub(crate) fn look_at_quorum(&mut self, at: usize, quorum: &raft_runtime::Status) -> Result<(), String> {
         if quorum.leader == NodeId::NONE {
             return Ok(());
         }

@@ -2,9 +2,9 @@
 //! once it is done with; none is left out.
 
 use super::Key;
-use base::Monotonic;
 use std::collections::BTreeMap;
 use std::ops::Range;
+use types::Monotonic;
 
 /// A member may hold records for so long (`group.share.record.lock.duration.ms`).
 pub(crate) const LOCK_MS: i64 = 1_000;

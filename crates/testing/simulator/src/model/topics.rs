@@ -1,8 +1,8 @@
 //! The metadata as the model knows them: topics and their configs. One client changes them, so the order of changes is
 //! its own.
 
-use base::Uuid;
 use std::collections::BTreeMap;
+use types::Uuid;
 
 /// A topic that exists.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]

@@ -1,7 +1,7 @@
 //! The history of one partition of a cluster, in the form that the checker of the crash rig judges. It is a second
 //! opinion: the model has looked at each of these answers as it came.
 
-use history::{Acks, Event, FOREIGN, Kind, Outcome, Run, Span, Tick, Value};
+use history_checker::{Acks, Event, FOREIGN, Kind, Outcome, Run, Span, Tick, Value};
 use std::collections::BTreeMap;
 
 /// Each partition has a history of its own, and is the only one in it.
@@ -68,7 +68,7 @@ impl Transcript {
         let (span, runs) = (self.since(self.now()), self.runs(records));
         let end = records.last().map_or(start, |(offset, _)| offset + 1);
         self.events.push(Event::Log { span, partition: PARTITION, start, end, runs });
-        let verdict = history::check_cluster(&self.events);
+        let verdict = history_checker::check_cluster(&self.events);
         // As in Kafka, a producer that a partition does not know may begin with any sequence. So its second batch can
         // be taken after its first was refused. The producer gives the first one up then.
         match verdict.anomalies.iter().find(|anomaly| anomaly.kind != Kind::FirstSkipped) {

@@ -6,7 +6,7 @@ use crate::link::Link;
 use crate::machine::Stage;
 use crate::peers::Hop;
 use crate::routes::Routes;
-use base::Clock;
+use types::Clock;
 
 /// An event that a step may be. Numbers are those of machines, clients and log dirs.
 #[derive(Clone, Copy, Debug)]

@@ -5,8 +5,7 @@ use super::World;
 use crate::clients::{ADMIN, MOVER};
 use crate::machine::Machine;
 use crate::model::{Branch, Key};
-use base::{Clock, NodeId, Offset, Uuid};
-use net::{Address, Outbound};
+use network::{Address, Outbound};
 use protocol::ApiKey;
 use protocol::frame;
 use protocol::messages::add_raft_voter_request::{AddRaftVoterRequest, Listener};
@@ -30,6 +29,7 @@ use protocol::wire::{Decode, DecodeError, Reader};
 use server::{PartitionView, SteppedNode};
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
+use types::{Clock, NodeId, Offset, Uuid};
 
 /// How long a node that stops waits for others to take over. The product waits longer, but time is short here.
 const HAND_OVER_MAX_MS: i64 = 2_000;

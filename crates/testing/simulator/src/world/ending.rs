@@ -6,7 +6,6 @@ use crate::application::Application;
 use crate::clients::{STATIC_TOPICS, fetch_offsets, plain_fetch, read};
 use crate::link::Link;
 use crate::model::{Change, Key};
-use base::ErrorCode;
 use protocol::frame;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::fetch_request::FetchRequest;
@@ -16,6 +15,7 @@ use protocol::wire::{Decode, Encode, Reader, Records, Request};
 use server::SteppedNode;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use types::ErrorCode;
 
 /// The number of the client that looks at everything at the end.
 const ONLOOKER: usize = 99;
@@ -260,7 +260,7 @@ impl World {
 
     /// Reads and judges all partitions but those that are `spared`.
     async fn inspect_partitions(&mut self, spared: &BTreeSet<Key>) {
-        let topics: Vec<(String, base::Uuid, i32)> =
+        let topics: Vec<(String, types::Uuid, i32)> =
             self.model.topics.iter().map(|(name, topic)| (name.to_owned(), topic.id, topic.partitions)).collect();
         for (name, id, partitions) in &topics {
             for index in 0..*partitions {

@@ -3,9 +3,9 @@
 use super::World;
 use crate::machine::Stage;
 use crate::routes::Routes;
-use base::Clock;
+use partition_log::{Disk, DiskFault, FaultyMemDisk};
 use std::path::{Path, PathBuf};
-use storage::{Disk, DiskFault, FaultyMemDisk};
+use types::Clock;
 
 impl World {
     /// Something goes wrong, or is put right.
@@ -254,7 +254,7 @@ impl World {
         }
         self.machines[at].stages.iter_mut().for_each(|stage| *stage = Stage::Idle);
         self.model.branches.ended(at, is_dark);
-        self.model.committed.ended(base::NodeId(at as i32 + 1));
+        self.model.committed.ended(types::NodeId(at as i32 + 1));
         self.between.ended(at, is_dark);
     }
 

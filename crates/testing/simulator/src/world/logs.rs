@@ -1,12 +1,12 @@
 //! The batches of a partition as each machine's disk has them: they must match, and they tell why a run fails.
 
 use super::World;
+use partition_log::Disk;
 use record::Batches;
 use server::PartitionView;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::path::Path;
-use storage::Disk;
 
 /// Each change of the replicas that the options name, a line each.
 #[derive(Default)]

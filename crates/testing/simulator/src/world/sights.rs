@@ -2,11 +2,11 @@
 //! nodes are not repeated: they took four fifths of a run's time.
 
 use crate::machine::Machine;
-use base::Offset;
 use metadata::MetadataImage;
-use quorum::{ReplicaStatus, Status};
+use raft_runtime::{ReplicaStatus, Status};
 use server::PartitionView;
 use std::sync::Arc;
+use types::Offset;
 
 /// A change is judged twice: a node that is checked later in a round may raise what an earlier one must have.
 const ROUNDS: u8 = 2;

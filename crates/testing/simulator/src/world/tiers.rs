@@ -4,13 +4,13 @@
 use super::World;
 use crate::clients::STATIC_TOPICS;
 use crate::controls::Control;
-use base::Clock;
+use partition_log::Disk;
+use remote_log::SegmentState;
+use remote_log::layout::{SUFFIXES, object_key};
+use remote_storage::StoreFaults;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use storage::Disk;
-use stores::StoreFaults;
-use tiers::SegmentState;
-use tiers::layout::{SUFFIXES, object_key};
+use types::Clock;
 
 /// A day passes in leaps of so many milliseconds. Requests under way fail upon one, as after a
 /// machine's sleep.

@@ -2,8 +2,8 @@
 //! was confirmed stays. With a rule left out some run has to notice.
 
 use super::super::{Decision, Follower, IsrWish, LeftOut, Replica};
-use base::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, SeededRng};
 use std::collections::BTreeMap;
+use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, SeededRng};
 
 const NODES: usize = 3;
 const ISR_MIN: usize = 2;

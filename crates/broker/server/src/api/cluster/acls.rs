@@ -5,8 +5,7 @@ use crate::api::ask_controller;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Acl, Filter, Pattern, ResourceType};
-use base::ErrorCode;
-use net::Reply;
+use network::Reply;
 use protocol::messages::create_acls_request::CreateAclsRequest;
 use protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
 use protocol::messages::delete_acls_request::DeleteAclsRequest;
@@ -16,6 +15,7 @@ use protocol::messages::describe_acls_response::{AclDescription, DescribeAclsRes
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::ErrorCode;
 
 const CODE: i16 = ErrorCode::SecurityDisabled.code();
 const NOTHING_TO_CHANGE: &str = "No Authorizer is configured.";

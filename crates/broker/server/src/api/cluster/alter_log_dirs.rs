@@ -4,14 +4,14 @@
 use crate::broker::Broker;
 use crate::partitions::has_short_name;
 use crate::request::caller::Caller;
-use base::{ErrorCode, Refusal, TopicPartition};
-use net::Reply;
+use network::Reply;
 use protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 use protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
 };
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::{ErrorCode, Refusal, TopicPartition};
 
 pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &AlterReplicaLogDirsRequest<'_>) -> Reply {
     // A topic may be named with several dirs, and is answered once.

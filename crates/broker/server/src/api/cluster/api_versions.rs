@@ -7,8 +7,7 @@ use crate::request::answer::ReplyTo;
 use crate::request::caller::{Caller, Principal};
 use crate::request::session::Session;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal};
-use net::{ClientSoftware, ConnContext, Reply};
+use network::{ClientSoftware, ConnContext, Reply};
 use protocol::ApiKey;
 use protocol::extension::IDENTITY;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -17,6 +16,7 @@ use protocol::messages::api_versions_response::{
 };
 use protocol::wire::{Refusing, UnknownTags};
 use std::borrow::Cow;
+use types::{ErrorCode, Refusal};
 
 pub(crate) fn handle(
     broker: &Broker,

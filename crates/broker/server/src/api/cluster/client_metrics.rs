@@ -5,9 +5,8 @@
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use crate::request::pushed::{PushRefused, Subscription};
-use base::{ErrorCode, Refusal, Uuid};
 use metadata::MetadataImage;
-use net::{ClientSoftware, Reply};
+use network::{ClientSoftware, Reply};
 use protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
 use protocol::messages::get_telemetry_subscriptions_response::GetTelemetrySubscriptionsResponse;
 use protocol::messages::push_telemetry_request::PushTelemetryRequest;
@@ -15,6 +14,7 @@ use protocol::messages::push_telemetry_response::PushTelemetryResponse;
 use record::Codec;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
+use types::{ErrorCode, Refusal, Uuid};
 
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
 

@@ -3,18 +3,18 @@
 use crate::api::ask_controller;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use base::{ErrorCode, Refusal};
 use metadata::QuotaEntity;
-use net::Reply;
+use network::Reply;
 use protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
 use protocol::messages::describe_client_quotas_request::{ComponentData, DescribeClientQuotasRequest};
 use protocol::messages::describe_client_quotas_response::{
     DescribeClientQuotasResponse, EntityData, EntryData, ValueData,
 };
-use quotas::EntityKind;
+use quota::EntityKind;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::{ErrorCode, Refusal};
 
 /// As Kafka, the request has no timeout of its own.
 const TIMEOUT_MS: i32 = 30_000;

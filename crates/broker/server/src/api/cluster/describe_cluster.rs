@@ -3,11 +3,11 @@
 
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use base::{ErrorCode, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 use std::borrow::Cow;
+use types::{ErrorCode, Refusal};
 
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;

@@ -3,8 +3,7 @@
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::ErrorCode;
-use net::Reply;
+use network::Reply;
 use protocol::extension::UNCLEANABLE;
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use protocol::messages::describe_log_dirs_response::{
@@ -13,6 +12,7 @@ use protocol::messages::describe_log_dirs_response::{
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use types::ErrorCode;
 
 pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &DescribeLogDirsRequest<'_>) -> Reply {
     if let Err(refusal) = caller.check(Operation::Describe, Resource::CLUSTER) {

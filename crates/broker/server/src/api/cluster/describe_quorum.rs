@@ -2,17 +2,17 @@
 
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use base::{ErrorCode, Uuid};
-use net::Reply;
+use network::Reply;
 use protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use protocol::messages::describe_quorum_response::{
     DescribeQuorumResponse, Listener, Node, PartitionData, ReplicaState, TopicData,
 };
 use protocol::wire::Request;
-use quorum::{METADATA_TOPIC, ReplicaStatus, Status};
+use raft_runtime::{METADATA_TOPIC, ReplicaStatus, Status};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
+use types::{ErrorCode, Uuid};
 
 /// The first version that names voters' directories and endpoints (KIP-853); older ones cannot carry them.
 const DIRECTORIES_SINCE: i16 = 2;

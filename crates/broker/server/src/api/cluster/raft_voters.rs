@@ -2,8 +2,7 @@
 
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use base::Refusal;
-use net::Reply;
+use network::Reply;
 use protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
 use protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use protocol::messages::update_raft_voter_request::UpdateRaftVoterRequest;
@@ -12,6 +11,7 @@ use protocol::wire::{Encode, Request, Response};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::time::Duration;
+use types::Refusal;
 
 /// How long the quorum's leader may take beyond what the request allows: it has to answer that the time is over.
 const TIMEOUT: Duration = Duration::from_secs(35);

@@ -2,9 +2,8 @@
 
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use base::ErrorCode;
 use metadata::MetadataImage;
-use net::Reply;
+use network::Reply;
 use protocol::messages::alter_user_scram_credentials_request::AlterUserScramCredentialsRequest;
 use protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
 use protocol::messages::describe_user_scram_credentials_response::{
@@ -13,6 +12,7 @@ use protocol::messages::describe_user_scram_credentials_response::{
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use types::ErrorCode;
 
 /// The request has no time-out of its own; this is Kafka's default for admin requests.
 const TIMEOUT_MS: i32 = 60_000;

@@ -5,8 +5,7 @@
 use crate::broker::Broker;
 use crate::request::caller::{Caller, Proof};
 use authorizer::{Operation, Principal, Resource, ResourceType};
-use base::{ErrorCode, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
 use protocol::messages::create_delegation_token_response::CreateDelegationTokenResponse;
 use protocol::messages::delegation_token_record::DelegationTokenRecord;
@@ -20,6 +19,7 @@ use protocol::messages::renew_delegation_token_request::RenewDelegationTokenRequ
 use protocol::messages::renew_delegation_token_response::RenewDelegationTokenResponse;
 use std::borrow::Cow;
 use std::sync::Arc;
+use types::{ErrorCode, Refusal};
 
 /// As Kafka, these requests have no timeout of their own.
 const TIMEOUT_MS: i32 = 30_000;

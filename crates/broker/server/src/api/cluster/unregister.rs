@@ -2,7 +2,7 @@
 
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use net::Reply;
+use network::Reply;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use std::sync::Arc;

@@ -4,7 +4,7 @@ use crate::api::ask_controller;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use metadata::KRAFT_VERSION;
-use net::Reply;
+use network::Reply;
 use protocol::messages::update_features_request::UpdateFeaturesRequest;
 use protocol::wire::Request;
 use std::sync::Arc;

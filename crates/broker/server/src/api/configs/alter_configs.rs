@@ -8,14 +8,14 @@ use crate::broker::Broker;
 use crate::request::caller::Caller;
 use crate::request::changes;
 use authorizer::{Operation, Resource};
-use base::Refusal;
-use net::Reply;
+use network::Reply;
 use protocol::messages::alter_configs_request::AlterConfigsRequest;
 use protocol::messages::alter_configs_response;
 use protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, IncrementalAlterConfigsRequest};
 use protocol::messages::incremental_alter_configs_response::AlterConfigsResourceResponse;
 use std::borrow::Cow;
 use std::sync::Arc;
+use types::Refusal;
 
 /// These two requests carry no time-out of their own; this is Kafka's default for admin requests.
 const TIMEOUT_MS: i32 = 60_000;

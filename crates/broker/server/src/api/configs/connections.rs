@@ -4,11 +4,11 @@
 use super::describe_configs::resource;
 use crate::authentication::{dynamic_configs, is_of_connections};
 use crate::broker::Broker;
-use base::{ErrorCode, Refusal};
 use config::{changed_list, words};
 use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use std::collections::BTreeMap;
 use std::path::Path;
+use types::{ErrorCode, Refusal};
 
 const CORDONED: &str = "cordoned.log.dirs";
 /// Stands for every log dir.

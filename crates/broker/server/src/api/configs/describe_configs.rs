@@ -4,14 +4,14 @@ use super::{loggers, with_rights};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::Operation;
-use base::{ErrorCode, Refusal};
 use config::{ConfigEntry, ConfigSource, Synonym};
-use net::Reply;
+use network::Reply;
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
 };
 use std::borrow::Cow;
+use types::{ErrorCode, Refusal};
 
 /// Resource types of configs (`ConfigResource.Type`).
 pub(crate) mod resource {

@@ -3,11 +3,11 @@
 use super::describe_configs::resource;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use base::{ErrorCode, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use protocol::messages::list_config_resources_response::{ConfigResource, ListConfigResourcesResponse};
 use std::borrow::Cow;
+use types::{ErrorCode, Refusal};
 
 pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &ListConfigResourcesRequest) -> Reply {
     use resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};

@@ -1,11 +1,11 @@
 //! The levels of this node's log as configs (KIP-412): they are in force at once, and gone with the process.
 
-use base::{ErrorCode, NodeId, Refusal};
 use protocol::messages::describe_configs_response::DescribeConfigsResourceResult;
 use protocol::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use telemetry::{LogLevels, ROOT_LOGGER, change_log_levels};
+use types::{ErrorCode, NodeId, Refusal};
 
 /// Where the value of a logger comes from, in Kafka's numbers.
 const DYNAMIC_LOGGER: i8 = 6;

@@ -4,7 +4,7 @@ use super::consumer_protocol;
 use super::describe::{Asked, describe};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use net::Reply;
+use network::Reply;
 use protocol::extension::GROUP_JOURNAL;
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use protocol::messages::consumer_group_describe_response::{ConsumerGroupDescribeResponse, DescribedGroup};
@@ -24,7 +24,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ConsumerGr
             tags: &request.unknown_tags,
         },
         |groups, cx, ids, effects| groups.describe_consumers(cx, ids, with_journal, effects),
-        |reply| if let group::Reply::ConsumerDescribe(described) = reply { Some(described) } else { None },
+        |reply| if let group_coordinator::Reply::ConsumerDescribe(described) = reply { Some(described) } else { None },
         topics,
         |groups| ConsumerGroupDescribeResponse { groups, ..ConsumerGroupDescribeResponse::default() },
     )

@@ -4,11 +4,11 @@ use super::{ask_group, consumer_protocol, mismatch};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::Refusal;
-use net::Reply;
+use network::Reply;
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use protocol::wire::Refusing;
+use types::Refusal;
 
 pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &ConsumerGroupHeartbeatRequest<'_>) -> Reply {
     if let Err(refusal) = consumer_protocol(broker) {
@@ -27,7 +27,7 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &ConsumerGroupHe
             sight.into_iter().for_each(|sight| groups.see_as(&request.group_id, sight));
         },
         |outcome| match outcome {
-            Ok(group::Reply::ConsumerHeartbeat(response)) => response,
+            Ok(group_coordinator::Reply::ConsumerHeartbeat(response)) => response,
             Ok(_) => ConsumerGroupHeartbeatResponse::refusing(&mismatch()),
             Err(refusal) => ConsumerGroupHeartbeatResponse::refusing(&refusal),
         },

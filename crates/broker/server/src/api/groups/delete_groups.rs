@@ -5,14 +5,14 @@ use crate::api::shares::offsets::forget;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::Operation;
-use base::ErrorCode;
-use group::share::Places;
-use net::Reply;
+use group_coordinator::share::Places;
+use network::Reply;
 use protocol::messages::delete_groups_request::DeleteGroupsRequest;
 use protocol::messages::delete_groups_response::{DeletableGroupResult, DeleteGroupsResponse};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use types::ErrorCode;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGroupsRequest<'_>) -> Reply {
     // The answer is keyed by the group's id, so each is answered once.
@@ -30,7 +30,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGrou
             &caller,
             allowed.iter().map(String::as_str),
             |groups, cx, ids, effects| groups.delete(cx, ids, effects),
-            |reply| if let group::Reply::Delete(deleted) = reply { Some(deleted) } else { None },
+            |reply| if let group_coordinator::Reply::Delete(deleted) = reply { Some(deleted) } else { None },
             failed,
         );
         results.extend(deleted.await);
@@ -49,7 +49,7 @@ async fn forget_shares(
         caller,
         ids.iter().map(String::as_str),
         |groups, cx, ids, effects| groups.doom_shares(cx, ids, effects),
-        |reply| if let group::Reply::ShareDoomed(doomed) = reply { Some(doomed) } else { None },
+        |reply| if let group_coordinator::Reply::ShareDoomed(doomed) = reply { Some(doomed) } else { None },
         // The deletion itself will say so.
         |id, _| (id.to_owned(), Places::new()),
     );

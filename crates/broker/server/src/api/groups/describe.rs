@@ -6,15 +6,15 @@ use crate::broker::Broker;
 use crate::lag;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::ErrorCode;
-use group::{Groups, RequestContext};
-use net::Reply;
+use coordinator_core::Effects;
+use group_coordinator::{Groups, RequestContext};
+use network::Reply;
 use protocol::extension::GROUP_LAG;
 use protocol::messages as m;
 use protocol::wire::{Response, UnknownTags};
-use rsm::Effects;
 use std::borrow::Cow;
 use std::sync::Arc;
+use types::ErrorCode;
 
 /// Kafka's words for a group whose topics the caller may not know of.
 const HIDDEN: &str = "The group has described topic(s) that the client is not authorized to describe.";
@@ -76,7 +76,7 @@ pub(crate) fn describe<G: Described, R: Response + 'static>(
     caller: &Caller,
     asked: &Asked<'_>,
     decide: impl Fn(&mut Groups, RequestContext<'_>, &[&str], &mut Effects<Groups>),
-    parts: fn(group::Reply) -> Option<Vec<G>>,
+    parts: fn(group_coordinator::Reply) -> Option<Vec<G>>,
     topics: fn(&G) -> Vec<&str>,
     respond: fn(Vec<G>) -> R,
 ) -> Reply {

@@ -5,13 +5,13 @@ use crate::broker::Broker;
 use crate::lag;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::ErrorCode;
-use net::Reply;
+use network::Reply;
 use protocol::extension::{GROUP_JOURNAL, GROUP_LAG};
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;
 use protocol::messages::describe_groups_response::{DescribeGroupsResponse, DescribedGroup};
 use std::borrow::Cow;
 use std::sync::Arc;
+use types::ErrorCode;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeGroupsRequest<'_>) -> Reply {
     let with_journal = request.unknown_tags.get(GROUP_JOURNAL).is_some();
@@ -24,7 +24,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeGr
         caller,
         allowed.into_iter(),
         |groups, cx, ids, effects| groups.describe(cx, ids, with_journal, effects),
-        |reply| if let group::Reply::Describe(described) = reply { Some(described) } else { None },
+        |reply| if let group_coordinator::Reply::Describe(described) = reply { Some(described) } else { None },
         failed,
     );
     let (broker, caller) = (Arc::clone(broker), caller.clone());

@@ -7,17 +7,17 @@ use crate::coordinators::{GroupCoordinator, Hosted, ShareCoordinator, Transactio
 use crate::request::caller::Caller;
 use crate::request::living::{has_others, once_settled};
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal};
-use group::Groups;
+use group_coordinator::Groups;
 use metadata::MetadataImage;
-use net::Reply;
+use network::Reply;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
-use share::ShareStates;
+use share_coordinator::ShareStates;
 use std::borrow::Cow;
 use std::sync::Arc;
-use txn::Transactions;
+use txn_coordinator::Transactions;
+use types::{ErrorCode, Refusal};
 
 /// Key types of the request.
 const GROUP: i8 = 0;
@@ -106,7 +106,7 @@ fn answer(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorReques
     };
     let listener = caller.listener().to_owned();
     let check = |key: String| match kind.check(caller, &key) {
-        Ok(()) if kind == Kind::Shares && share::Key::parse(&key).is_none() => {
+        Ok(()) if kind == Kind::Shares && share_coordinator::Key::parse(&key).is_none() => {
             let why = format!("`{key}` is not GROUP:TOPIC-ID:PARTITION");
             Err((key, Err(Refusal::new(ErrorCode::InvalidRequest, why))))
         }
@@ -265,7 +265,7 @@ fn response(version: i16, found: Vec<(String, Found)>) -> FindCoordinatorRespons
 #[cfg(test)]
 mod tests {
     use super::{Kind, no_topic};
-    use base::{ErrorCode, Refusal};
+    use types::{ErrorCode, Refusal};
 
     #[test]
     fn a_client_is_told_why_there_is_no_coordinator() {

@@ -4,11 +4,11 @@ use super::{ask_group, mismatch};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::heartbeat_response::HeartbeatResponse;
 use protocol::wire::Refusing;
+use types::{ErrorCode, Refusal};
 
 pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &HeartbeatRequest<'_>) -> Reply {
     if request.group_id.is_empty() {
@@ -23,7 +23,7 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &HeartbeatReques
         &request.group_id,
         |groups, cx, effects| groups.heartbeat(cx, request, effects),
         |outcome| match outcome {
-            Ok(group::Reply::Heartbeat(response)) => response,
+            Ok(group_coordinator::Reply::Heartbeat(response)) => response,
             Ok(_) => HeartbeatResponse::refusing(&mismatch()),
             // Members of a group that is being loaded are alive: they need not join again.
             Err(refusal) if refusal.code == ErrorCode::CoordinatorLoadInProgress => HeartbeatResponse::default(),

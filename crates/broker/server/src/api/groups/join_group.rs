@@ -4,12 +4,12 @@ use super::{ask_group, mismatch};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::JoinGroupResponse;
 use protocol::wire::Refusing;
 use std::borrow::Cow;
+use types::{ErrorCode, Refusal};
 
 /// From this version on there may be no protocol in an answer.
 const PROTOCOL_NULLABLE_FROM: i16 = 7;
@@ -30,7 +30,7 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &JoinGroupReques
         &request.group_id,
         |groups, cx, effects| groups.join(cx, request, effects),
         move |outcome| match outcome {
-            Ok(group::Reply::Join(response)) => fit(response, version),
+            Ok(group_coordinator::Reply::Join(response)) => fit(response, version),
             Ok(_) => refused(&mismatch(), version),
             Err(refusal) => refused(&refusal, version),
         },

@@ -4,11 +4,11 @@ use super::{ask_group, mismatch};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::leave_group_request::LeaveGroupRequest;
 use protocol::messages::leave_group_response::LeaveGroupResponse;
 use protocol::wire::Refusing;
+use types::{ErrorCode, Refusal};
 
 pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &LeaveGroupRequest<'_>) -> Reply {
     if request.group_id.is_empty() {
@@ -23,7 +23,7 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &LeaveGroupReque
         &request.group_id,
         |groups, cx, effects| groups.leave(cx, request, effects),
         |outcome| match outcome {
-            Ok(group::Reply::Leave(response)) => response,
+            Ok(group_coordinator::Reply::Leave(response)) => response,
             Ok(_) => LeaveGroupResponse::refusing(&mismatch()),
             Err(refusal) => LeaveGroupResponse::refusing(&refusal),
         },

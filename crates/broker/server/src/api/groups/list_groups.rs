@@ -5,13 +5,13 @@ use crate::broker::Broker;
 use crate::lag;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::ErrorCode;
-use group::Filter;
-use net::Reply;
+use group_coordinator::Filter;
+use network::Reply;
 use protocol::extension::GROUP_LAG;
 use protocol::messages::list_groups_request::ListGroupsRequest;
 use protocol::messages::list_groups_response::ListGroupsResponse;
 use std::sync::Arc;
+use types::ErrorCode;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ListGroupsRequest<'_>) -> Reply {
     let lower = |names: &[std::borrow::Cow<'_, str>]| {
@@ -34,7 +34,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ListGroups
         let mut response = ListGroupsResponse::default();
         for answer in answers {
             match settled(answer).await {
-                Ok(group::Reply::List(groups)) => response.groups.extend(groups),
+                Ok(group_coordinator::Reply::List(groups)) => response.groups.extend(groups),
                 Ok(_) => response.error_code = ErrorCode::UnknownServerError.code(),
                 // A shard that has moved is listed where it is now.
                 Err(refusal) if refusal.code == ErrorCode::NotCoordinator => {}

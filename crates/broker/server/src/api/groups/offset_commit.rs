@@ -4,9 +4,8 @@ use super::{ask_group, mismatch, places};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Uuid};
 use metadata::MetadataImage;
-use net::Reply;
+use network::Reply;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -14,6 +13,7 @@ use protocol::messages::offset_commit_response::{
     OffsetCommitResponse, OffsetCommitResponsePartition, OffsetCommitResponseTopic,
 };
 use std::borrow::Cow;
+use types::{ErrorCode, Uuid};
 
 /// From this version on topics come by id.
 const TOPIC_IDS_FROM: i16 = 10;
@@ -38,7 +38,7 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, mut request: OffsetCommit
         move |outcome| {
             let mut topics = unknown;
             match outcome {
-                Ok(group::Reply::OffsetCommit(response)) => topics.extend(response.topics),
+                Ok(group_coordinator::Reply::OffsetCommit(response)) => topics.extend(response.topics),
                 Ok(_) => topics.extend(with_code(all_refused, mismatch().code)),
                 Err(refusal) => topics.extend(with_code(all_refused, refusal.code)),
             }

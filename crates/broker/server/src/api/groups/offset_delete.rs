@@ -4,14 +4,14 @@ use super::{ask_group, mismatch, places};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use protocol::messages::offset_delete_response::{
     OffsetDeleteResponse, OffsetDeleteResponsePartition, OffsetDeleteResponseTopic,
 };
 use protocol::wire::Refusing;
 use std::borrow::Cow;
+use types::{ErrorCode, Refusal};
 
 pub(crate) fn handle(broker: &Broker, caller: &Caller, mut request: OffsetDeleteRequest<'_>) -> Reply {
     if request.group_id.is_empty() {
@@ -44,7 +44,7 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, mut request: OffsetDelete
         &request.group_id,
         |groups, cx, effects| groups.delete_offsets(cx, request, effects),
         move |outcome| match outcome {
-            Ok(group::Reply::OffsetDelete(mut response)) => {
+            Ok(group_coordinator::Reply::OffsetDelete(mut response)) => {
                 response.topics.extend(unknown);
                 OffsetDeleteResponse { topics: merged(response.topics), ..response }
             }

@@ -9,10 +9,9 @@ use crate::coordinators::{Answer, GroupCoordinator, Hosted};
 use crate::request::caller::Caller;
 use crate::request::leadership::{self, Leadership};
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal, Uuid};
-use group::Groups;
+use group_coordinator::Groups;
 use metadata::MetadataImage;
-use net::Reply;
+use network::Reply;
 use protocol::messages::offset_fetch_request::{OffsetFetchRequest, OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::messages::offset_fetch_response::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
@@ -20,6 +19,7 @@ use protocol::messages::offset_fetch_response::{
 };
 use std::borrow::Cow;
 use std::sync::Arc;
+use types::{ErrorCode, Refusal, Uuid};
 
 /// From this version on several groups are asked for at once (KIP-709).
 const GROUPS_FROM: i16 = 8;
@@ -149,8 +149,10 @@ fn group_answer(
     outcome: Outcome,
 ) -> OffsetFetchResponseGroup<'static> {
     let mut response = match outcome {
-        Ok(group::Reply::OffsetFetch(response)) if response.error_code == 0 => response,
-        Ok(group::Reply::OffsetFetch(response)) => return failed(version, group_id, asked, response.error_code),
+        Ok(group_coordinator::Reply::OffsetFetch(response)) if response.error_code == 0 => response,
+        Ok(group_coordinator::Reply::OffsetFetch(response)) => {
+            return failed(version, group_id, asked, response.error_code);
+        }
         Ok(_) => return failed(version, group_id, asked, mismatch().code.code()),
         Err(refusal) => return failed(version, group_id, asked, refusal.code.code()),
     };

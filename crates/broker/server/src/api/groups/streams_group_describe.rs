@@ -4,8 +4,8 @@ use super::describe::{Asked, describe};
 use super::streams_protocol;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use group::streams::Wanted;
-use net::Reply;
+use group_coordinator::streams::Wanted;
+use network::Reply;
 use protocol::extension::GROUP_JOURNAL;
 use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequest;
 use protocol::messages::streams_group_describe_response::{DescribedGroup, StreamsGroupDescribeResponse};
@@ -28,7 +28,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &StreamsGro
             tags: &request.unknown_tags,
         },
         |groups, cx, ids, effects| groups.describe_streams(cx, ids, wanted, effects),
-        |reply| if let group::Reply::StreamsDescribe(described) = reply { Some(described) } else { None },
+        |reply| if let group_coordinator::Reply::StreamsDescribe(described) = reply { Some(described) } else { None },
         topics,
         |groups| StreamsGroupDescribeResponse { groups, ..StreamsGroupDescribeResponse::default() },
     )

@@ -7,15 +7,15 @@ use crate::broker::Broker;
 use crate::coordinators::GroupCoordinator;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal};
-use group::streams::Heartbeat;
-use net::Reply;
+use group_coordinator::streams::Heartbeat;
+use network::Reply;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::create_topics_response::CreateTopicsResponse;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
 use protocol::messages::streams_group_heartbeat_response::StreamsGroupHeartbeatResponse;
 use protocol::wire::Refusing;
 use std::sync::Arc;
+use types::{ErrorCode, Refusal};
 
 /// How long making the topics may take; the member asks for them again with its next heartbeat.
 const CREATE_TIMEOUT_MS: i32 = 5_000;
@@ -37,8 +37,8 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &StreamsGro
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
         let response = match settled(asked).await {
-            Ok(group::Reply::StreamsHeartbeat(said)) if said.missing.is_empty() => said.response,
-            Ok(group::Reply::StreamsHeartbeat(said)) => with_topics(&broker, &caller, *said).await,
+            Ok(group_coordinator::Reply::StreamsHeartbeat(said)) if said.missing.is_empty() => said.response,
+            Ok(group_coordinator::Reply::StreamsHeartbeat(said)) => with_topics(&broker, &caller, *said).await,
             Ok(_) => StreamsGroupHeartbeatResponse::refusing(&mismatch()),
             Err(refusal) => StreamsGroupHeartbeatResponse::refusing(&refusal),
         };
@@ -104,8 +104,8 @@ fn failed(made: &CreateTopicsResponse<'_>) -> Option<String> {
 #[cfg(test)]
 mod tests {
     use super::failed;
-    use base::ErrorCode;
     use protocol::messages::create_topics_response::{CreatableTopicResult, CreateTopicsResponse};
+    use types::ErrorCode;
 
     #[test]
     fn a_member_is_told_which_topics_cannot_be_made_and_why() {

@@ -7,7 +7,7 @@ use super::{ask_group, mismatch, streams_protocol};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use net::Reply;
+use network::Reply;
 use protocol::messages::streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest;
 use protocol::messages::streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse;
 use protocol::wire::Refusing;
@@ -29,7 +29,7 @@ pub(crate) fn handle(
         &request.group_id,
         |groups, cx, effects| groups.update_topology_description(cx, request, effects),
         |outcome| match outcome {
-            Ok(group::Reply::Done) => StreamsGroupTopologyDescriptionUpdateResponse::default(),
+            Ok(group_coordinator::Reply::Done) => StreamsGroupTopologyDescriptionUpdateResponse::default(),
             Ok(_) => StreamsGroupTopologyDescriptionUpdateResponse::refusing(&mismatch()),
             Err(refusal) => StreamsGroupTopologyDescriptionUpdateResponse::refusing(&refusal),
         },

@@ -4,11 +4,11 @@ use super::{ask_group, mismatch};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
 use protocol::wire::Refusing;
+use types::{ErrorCode, Refusal};
 
 /// From this version on a member says which protocol it takes the group to have (KIP-559).
 const PROTOCOL_REQUIRED_FROM: i16 = 5;
@@ -31,7 +31,7 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &SyncGroupReques
         &request.group_id,
         |groups, cx, effects| groups.sync(cx, request, effects),
         |outcome| match outcome {
-            Ok(group::Reply::Sync(response)) => response,
+            Ok(group_coordinator::Reply::Sync(response)) => response,
             Ok(_) => SyncGroupResponse::refusing(&mismatch()),
             Err(refusal) => SyncGroupResponse::refusing(&refusal),
         },

@@ -7,9 +7,9 @@ use crate::broker::Broker;
 use crate::coordinators::{GroupCoordinator, Hosted};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
-use group::Groups;
-use net::Reply;
+use coordinator_core::Transaction;
+use group_coordinator::Groups;
+use network::Reply;
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
@@ -18,8 +18,8 @@ use protocol::messages::txn_offset_commit_request::{TxnOffsetCommitRequest, TxnO
 use protocol::messages::txn_offset_commit_response::{
     TxnOffsetCommitResponse, TxnOffsetCommitResponsePartition, TxnOffsetCommitResponseTopic,
 };
-use rsm::Transaction;
 use std::sync::Arc;
+use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
 
 /// From this version on topics come by id.
 const TOPIC_IDS_FROM: i16 = 6;
@@ -47,7 +47,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: TxnOffsetCo
         if !commit.topics.is_empty() {
             let refused = |code| with_code(super::offset_commit::answers(&commit.topics), code);
             topics.extend(match committed(&broker, &caller, &id, producer, &commit).await {
-                Ok(group::Reply::OffsetCommit(response)) => response.topics,
+                Ok(group_coordinator::Reply::OffsetCommit(response)) => response.topics,
                 Ok(_) => refused(mismatch().code),
                 Err(refusal) => refused(understood(refusal.code, caller.version())),
             });
@@ -62,7 +62,7 @@ async fn committed(
     id: &str,
     producer: Transaction,
     commit: &OffsetCommitRequest<'_>,
-) -> Result<group::Reply, Refusal> {
+) -> Result<group_coordinator::Reply, Refusal> {
     let index = GroupCoordinator::shard_of(&broker.image(), &commit.group_id)?;
     let moved = |refusal: Refusal| match refusal.code {
         ErrorCode::InvalidProducerEpoch => refusal,

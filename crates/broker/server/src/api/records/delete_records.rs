@@ -8,8 +8,7 @@ use crate::request::changes;
 use crate::request::commits::Commits;
 use crate::request::timers::Timers;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Offset, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::delete_records_request::{DeleteRecordsRequest, DeleteRecordsTopic};
 use protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
@@ -18,6 +17,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
+use types::{ErrorCode, Offset, Refusal};
 
 /// Asks for the high watermark as the new log start.
 const HIGH_WATERMARK: i64 = -1;
@@ -181,7 +181,7 @@ fn want_start(
 ) -> Result<(Arc<Partition>, Offset), Refusal> {
     caller.check(Operation::Delete, Resource::topic(topic))?;
     let partition = broker.partition_by_name(topic, index)?;
-    if broker.is_internal(topic) || topic == tiers::METADATA_TOPIC {
+    if broker.is_internal(topic) || topic == remote_log::METADATA_TOPIC {
         return Err(Refusal::new(
             ErrorCode::InvalidTopicException,
             format!("records of internal topic {topic} cannot be deleted"),

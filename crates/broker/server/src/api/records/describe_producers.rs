@@ -3,13 +3,13 @@
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::describe_producers_request::DescribeProducersRequest;
 use protocol::messages::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
 };
 use std::borrow::Cow;
+use types::{ErrorCode, Refusal};
 
 pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &DescribeProducersRequest<'_>) -> Reply {
     let topics = request.topics.iter().map(|topic| {

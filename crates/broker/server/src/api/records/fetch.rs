@@ -7,11 +7,11 @@ use crate::replicas::Side;
 use crate::request::caller::Caller;
 use crate::request::commits::COMMIT_WAIT_MS_MAX;
 use crate::request::timers::Timers;
-use base::{Monotonic, NodeId, Offset, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::fetch_request::FetchRequest;
 use replication::SessionTopic;
 use std::sync::Arc;
+use types::{Monotonic, NodeId, Offset, Refusal};
 
 mod followers;
 mod plan;

@@ -8,8 +8,7 @@ use crate::request::caller::Caller;
 use crate::request::commits::Commits;
 use crate::request::pace::Pace;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, LeaderEpoch, Refusal, Timestamp};
-use net::Reply;
+use network::Reply;
 use protocol::extension::GROUP_LAG;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use protocol::messages::list_offsets_response::{
@@ -20,6 +19,7 @@ use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
+use types::{ErrorCode, LeaderEpoch, Refusal, Timestamp};
 
 /// The timestamps that name a place instead of a time.
 mod special {
@@ -224,7 +224,7 @@ fn what_is_left(broker: &Broker, caller: &Caller, topic: &str, wanted: &ListOffs
     if caller.check(Operation::ClusterAction, Resource::CLUSTER).is_err() {
         return UnknownTags::default();
     }
-    let question = wanted.unknown_tags.get(GROUP_LAG).and_then(::lag::Question::decode);
+    let question = wanted.unknown_tags.get(GROUP_LAG).and_then(consumer_lag::Question::decode);
     let partition = broker.partition_by_name(topic, wanted.partition_index).ok();
     let answer = question.zip(partition).and_then(|(question, partition)| lag::answer(&partition, &question).ok());
     answer.map_or_else(UnknownTags::default, |answer| UnknownTags::with(GROUP_LAG, answer.encode()))

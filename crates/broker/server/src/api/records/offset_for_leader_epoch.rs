@@ -4,13 +4,13 @@
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{LeaderEpoch, Offset, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderEpochRequest, OffsetForLeaderPartition};
 use protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
 };
 use std::borrow::Cow;
+use types::{LeaderEpoch, Offset, Refusal};
 
 pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &OffsetForLeaderEpochRequest<'_>) -> Reply {
     // Followers ask for everything, too.

@@ -10,8 +10,8 @@ use crate::partitions::partition::{CommitGroup, Partition, Signal, Written};
 use crate::request::caller::Caller;
 use crate::request::timers::Timers;
 use authorizer::{Operation, Resource};
-use base::{Awaited, ErrorCode, Monotonic, Offset, Refusal};
-use net::Reply;
+use network::Reply;
+use partition_log::NewTransaction;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{
     BatchIndexAndErrorMessage, LeaderIdAndEpoch, NodeEndpoint, PartitionProduceResponse, ProduceResponse,
@@ -23,8 +23,8 @@ use schemas::{Check, Refused};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::task::Poll;
-use storage::NewTransaction;
 use transactions::{Beginning, Settled};
+use types::{Awaited, ErrorCode, Monotonic, Offset, Refusal};
 
 /// The first version whose batches may be zstd (KIP-110).
 const ZSTD_SINCE: i16 = 7;

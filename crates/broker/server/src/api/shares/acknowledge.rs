@@ -4,17 +4,17 @@ use super::acknowledged::{Speaker, Told};
 use super::member;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use base::{ErrorCode, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::share_acknowledge_request::ShareAcknowledgeRequest;
 use protocol::messages::share_acknowledge_response::{
     LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareAcknowledgeResponse, ShareAcknowledgeTopicResponse,
 };
-use share::partition::Acknowledgement;
-use share::sessions::FINAL;
+use share_coordinator::partition::Acknowledgement;
+use share_coordinator::sessions::FINAL;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use types::{ErrorCode, Refusal};
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareAcknowledgeRequest<'_>) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();

@@ -4,14 +4,14 @@ use super::check_place;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use crate::shares::{Held, persist};
-use base::{ErrorCode, Refusal};
 use metadata::MetadataImage;
-use share::Key;
-use share::partition::Acknowledgement;
-use share::sessions::Place;
+use share_coordinator::Key;
+use share_coordinator::partition::Acknowledgement;
+use share_coordinator::sessions::Place;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use tokio::sync::oneshot;
+use types::{ErrorCode, Refusal};
 
 /// The highest type of an acknowledgement; the next one renews a lock.
 const REJECT: i8 = 3;
@@ -103,7 +103,7 @@ impl Speaker<'_> {
 
     fn check(&self, batches: &[Acknowledgement]) -> Result<(), Refusal> {
         let highest = if self.caller.version() >= RENEW_SINCE { RENEW } else { REJECT };
-        share::check_offsets(batches.iter().flat_map(|batch| [batch.first, batch.last]))?;
+        share_coordinator::check_offsets(batches.iter().flat_map(|batch| [batch.first, batch.last]))?;
         let mut before = -1;
         let is_valid = batches.iter().all(|batch| {
             let count = i64::try_from(batch.said.len()).unwrap_or(i64::MAX);

@@ -4,7 +4,7 @@ use super::share_protocol;
 use crate::api::groups::describe::{Asked, describe};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use net::Reply;
+use network::Reply;
 use protocol::extension::GROUP_JOURNAL;
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use protocol::messages::share_group_describe_response::{DescribedGroup, ShareGroupDescribeResponse};
@@ -24,7 +24,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroup
             tags: &request.unknown_tags,
         },
         |groups, cx, ids, effects| groups.describe_shares(cx, ids, with_journal, effects),
-        |reply| if let group::Reply::ShareDescribe(described) = reply { Some(described) } else { None },
+        |reply| if let group_coordinator::Reply::ShareDescribe(described) = reply { Some(described) } else { None },
         topics,
         |groups| ShareGroupDescribeResponse { groups, ..ShareGroupDescribeResponse::default() },
     )

@@ -13,16 +13,16 @@ use crate::request::caller::Caller;
 use crate::request::session::Session;
 use crate::shares::{Held, Settings};
 use crate::tiers;
-use base::{ErrorCode, Monotonic, Refusal};
-use net::{ConnContext, Reply};
+use network::{ConnContext, Reply};
 use protocol::messages::share_fetch_request::ShareFetchRequest;
 use read::{Attempt, Taker};
-use share::Key;
-use share::partition::{Acknowledgement, AcquireMode, Wish};
-use share::sessions::{FINAL, FIRST, Place};
+use share_coordinator::Key;
+use share_coordinator::partition::{Acknowledgement, AcquireMode, Wish};
+use share_coordinator::sessions::{FINAL, FIRST, Place};
 use std::borrow::Cow;
 use std::sync::Arc;
 use tiered::Brought;
+use types::{ErrorCode, Monotonic, Refusal};
 
 /// KIP-1206's mode in which a member never gets more records than it asked for.
 const RECORD_LIMIT: i8 = 1;

@@ -9,16 +9,16 @@ use crate::coordinators::GroupCoordinator;
 use crate::request::caller::Caller;
 use crate::shares::persister::{self, Ask};
 use authorizer::{Operation, Resource};
-use base::{Refusal, Uuid};
-use group::share::Initialize;
-use net::Reply;
+use group_coordinator::share::Initialize;
+use network::Reply;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
 use protocol::messages::share_group_heartbeat_response::ShareGroupHeartbeatResponse;
 use protocol::wire::Refusing;
-use share::Key;
-use share::coordinator::Initial;
+use share_coordinator::Key;
+use share_coordinator::coordinator::Initial;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::{Refusal, Uuid};
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroupHeartbeatRequest<'_>) -> Reply {
     if let Err(refusal) = check(broker, caller, request) {
@@ -32,7 +32,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroup
         &request.group_id,
         |groups, cx, effects| groups.share_heartbeat(cx, request, effects),
         move |outcome| match outcome {
-            Ok(group::Reply::ShareHeartbeat(said)) => {
+            Ok(group_coordinator::Reply::ShareHeartbeat(said)) => {
                 if let Some(initialize) = said.initialize {
                     tokio::task::spawn_local(begin_states(asking, of_node, group, initialize));
                 }
@@ -80,7 +80,7 @@ pub(super) async fn begin(
     group: &Arc<str>,
     topics: BTreeMap<Uuid, BTreeMap<i32, i64>>,
     state_epoch: i32,
-) -> Vec<(share::sessions::Place, Result<(), Refusal>)> {
+) -> Vec<(share_coordinator::sessions::Place, Result<(), Refusal>)> {
     let places = topics.into_iter().flat_map(|(topic, starts)| starts.into_iter().map(move |start| (topic, start)));
     let made = ensure_topic(broker, Kind::Shares, of_node).await;
     let mut said = Vec::new();

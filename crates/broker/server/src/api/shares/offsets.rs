@@ -11,10 +11,10 @@ use crate::coordinators::GroupCoordinator;
 use crate::request::caller::Caller;
 use crate::shares::persister::{self, Ask};
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal, Uuid};
-use group::share::Places;
-use group::{Groups, RequestContext};
-use net::Reply;
+use coordinator_core::Effects;
+use group_coordinator::share::Places;
+use group_coordinator::{Groups, RequestContext};
+use network::Reply;
 use protocol::messages::alter_share_group_offsets_request::AlterShareGroupOffsetsRequest;
 use protocol::messages::alter_share_group_offsets_response::{
     AlterShareGroupOffsetsResponse, AlterShareGroupOffsetsResponsePartition, AlterShareGroupOffsetsResponseTopic,
@@ -31,12 +31,12 @@ use protocol::messages::describe_share_group_offsets_response::{
     DescribeShareGroupOffsetsResponsePartition as Partition, DescribeShareGroupOffsetsResponseTopic as Topic,
 };
 use protocol::wire::Refusing;
-use rsm::Effects;
-use share::coordinator::Reply as Said;
-use share::{Key, Summary};
+use share_coordinator::coordinator::Reply as Said;
+use share_coordinator::{Key, Summary};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::{ErrorCode, Refusal, Uuid};
 
 /// Lets the group's shard decide.
 async fn ask(
@@ -44,7 +44,7 @@ async fn ask(
     caller: &Caller,
     group: &str,
     decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
-) -> Result<group::Reply, Refusal> {
+) -> Result<group_coordinator::Reply, Refusal> {
     let asked = GroupCoordinator::shard_of(&broker.image(), group).and_then(|index| {
         broker.groups.ask(index, |groups, now, ticket, effects| decide(groups, caller.in_group(now, ticket), effects))
     });
@@ -93,7 +93,7 @@ async fn describe_one(
             let said = ask(broker, caller, &asked.group_id, |groups, cx, effects| {
                 groups.share_places(cx, &asked.group_id, effects);
             });
-            let group::Reply::SharePlaces(known) = said.await? else { return Err(mismatch()) };
+            let group_coordinator::Reply::SharePlaces(known) = said.await? else { return Err(mismatch()) };
             let is_seen = |topic: &(String, _)| caller.may(Operation::Describe, Resource::topic(&topic.0));
             places
                 .extend(known.into_iter().filter(|(id, topic)| image.topics().by_id(*id).is_some() && is_seen(topic)));
@@ -199,7 +199,8 @@ async fn alter_checked(
         let unknown =
             || Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("topic {} does not exist", topic.topic_name));
         let checked = caller.check(Operation::Read, Resource::topic(&topic.topic_name));
-        let checked = checked.and_then(|()| share::check_offsets(topic.partitions.iter().map(|one| one.start_offset)));
+        let checked = checked
+            .and_then(|()| share_coordinator::check_offsets(topic.partitions.iter().map(|one| one.start_offset)));
         match checked.and_then(|()| found.map(drop).ok_or_else(unknown)) {
             Ok(()) => topics.push(topic),
             Err(refusal) => {
@@ -216,7 +217,7 @@ async fn alter_checked(
     let said = ask(broker, caller, &request.group_id, |groups, cx, effects| {
         groups.alter_share_offsets(cx, &request.group_id, &topics, effects);
     });
-    let group::Reply::ShareAltered(mut done) = said.await? else { return Err(mismatch()) };
+    let group_coordinator::Reply::ShareAltered(mut done) = said.await? else { return Err(mismatch()) };
     let group: Arc<str> = (*request.group_id).into();
     let (epoch, starts) = (done.initialize.state_epoch, done.initialize.topics);
     if !starts.is_empty() {
@@ -273,7 +274,7 @@ async fn delete_checked(
     let said = ask(broker, caller, &request.group_id, |groups, cx, effects| {
         groups.delete_share_offsets(cx, &request.group_id, &topics, effects);
     });
-    let group::Reply::ShareDeleted(found) = said.await? else { return Err(mismatch()) };
+    let group_coordinator::Reply::ShareDeleted(found) = said.await? else { return Err(mismatch()) };
     responses.extend(found.unknown.iter().map(|(name, refusal)| deleted(name, Uuid::ZERO, Some(refusal))));
     let group: Arc<str> = (*request.group_id).into();
     for (topic, outcome) in forget(broker, &group, &found.topics).await {

@@ -4,8 +4,7 @@
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use crate::shares::persister::{Ask, ask_here, gone};
-use base::{Refusal, Uuid};
-use net::Reply;
+use network::Reply;
 use protocol::messages as m;
 use protocol::messages::delete_share_group_state_request::DeleteShareGroupStateRequest;
 use protocol::messages::initialize_share_group_state_request::InitializeShareGroupStateRequest;
@@ -13,10 +12,11 @@ use protocol::messages::read_share_group_state_request::ReadShareGroupStateReque
 use protocol::messages::read_share_group_state_summary_request::ReadShareGroupStateSummaryRequest;
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
 use protocol::wire::Response;
-use share::coordinator::{Initial, Reply as Said};
-use share::{Key, StateBatch, Written};
+use share_coordinator::coordinator::{Initial, Reply as Said};
+use share_coordinator::{Key, StateBatch, Written};
 use std::borrow::Cow;
 use std::sync::Arc;
+use types::{Refusal, Uuid};
 
 /// The questions about each topic's partitions.
 type Asked = Vec<(Uuid, Vec<(i32, Ask)>)>;

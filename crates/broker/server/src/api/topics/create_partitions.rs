@@ -4,7 +4,7 @@ use crate::api::ask_controller_for_rest;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use net::Reply;
+use network::Reply;
 use protocol::messages::create_partitions_request::CreatePartitionsRequest;
 use protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use std::borrow::Cow;

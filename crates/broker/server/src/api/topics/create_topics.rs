@@ -4,12 +4,12 @@ use crate::api::ask_controller_for_rest;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::create_topics_response::CreatableTopicResult;
 use std::borrow::Cow;
 use std::sync::Arc;
+use types::{ErrorCode, Refusal};
 
 /// The version that the node's own requests are in.
 pub(crate) const CREATE_TOPICS_VERSION: i16 = 7;

@@ -4,13 +4,13 @@ use crate::api::ask_controller_for_rest;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{Refusal, Uuid};
 use metadata::MetadataImage;
-use net::Reply;
+use network::Reply;
 use protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use protocol::messages::delete_topics_response::DeletableTopicResult;
 use std::borrow::Cow;
 use std::sync::Arc;
+use types::{Refusal, Uuid};
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: DeleteTopicsRequest<'_>) -> Reply {
     let mut request = request.into_owned();

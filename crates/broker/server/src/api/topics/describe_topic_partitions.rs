@@ -4,9 +4,8 @@ use crate::broker::Broker;
 use crate::request::caller::Caller;
 use crate::request::living::{has_others, once_settled};
 use authorizer::{Operation, Resource};
-use base::ErrorCode;
 use metadata::{MetadataImage, PartitionRegistration, TopicImage};
-use net::Reply;
+use network::Reply;
 use protocol::messages::describe_topic_partitions_request::DescribeTopicPartitionsRequest;
 use protocol::messages::describe_topic_partitions_response::{
     Cursor, DescribeTopicPartitionsResponse, DescribeTopicPartitionsResponsePartition,
@@ -15,6 +14,7 @@ use protocol::messages::describe_topic_partitions_response::{
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use types::ErrorCode;
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: DescribeTopicPartitionsRequest<'_>) -> Reply {
     if !has_others(broker) {
@@ -138,7 +138,7 @@ fn describe(
 ) -> DescribeTopicPartitionsResponsePartition {
     let leaderless = !image.is_alive(partition.leader);
     let code = if leaderless { ErrorCode::LeaderNotAvailable } else { ErrorCode::None };
-    let ids = |nodes: &[base::NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+    let ids = |nodes: &[types::NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
     DescribeTopicPartitionsResponsePartition {
         error_code: code.code(),
         partition_index: index,

@@ -2,7 +2,7 @@
 
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use net::Reply;
+use network::Reply;
 use protocol::messages::elect_leaders_request::ElectLeadersRequest;
 use std::sync::Arc;
 

@@ -8,8 +8,7 @@ use crate::request::departed::is_librdkafka;
 use crate::request::living::{has_others, once_settled};
 use ::metadata::{MetadataImage, PartitionRegistration, TopicImage};
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Uuid};
-use net::{ClientSoftware, Reply};
+use network::{ClientSoftware, Reply};
 use protocol::messages::metadata_request::MetadataRequest;
 use protocol::messages::metadata_response::{
     MetadataResponse, MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -17,6 +16,7 @@ use protocol::messages::metadata_response::{
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use types::{ErrorCode, Uuid};
 
 /// The topics that the client asked about.
 enum Asked {
@@ -275,7 +275,7 @@ fn describe(
     index: i32,
     partition: &PartitionRegistration,
 ) -> MetadataResponsePartition {
-    let ids = |nodes: &[base::NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
+    let ids = |nodes: &[types::NodeId]| nodes.iter().map(|node| node.0).collect::<Vec<_>>();
     let offline: Vec<_> = image.offline_replicas(partition);
     let leader_alive = image.is_alive(partition.leader);
     let code = if !leader_alive {

@@ -2,7 +2,7 @@
 
 use crate::broker::Broker;
 use crate::request::caller::Caller;
-use net::Reply;
+use network::Reply;
 use protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;
 use protocol::messages::list_partition_reassignments_request::ListPartitionReassignmentsRequest;
 use std::sync::Arc;

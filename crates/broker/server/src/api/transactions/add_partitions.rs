@@ -7,9 +7,8 @@ use crate::broker::Broker;
 use crate::coordinators::{GroupCoordinator, Hosted};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
-use group::Groups;
-use net::Reply;
+use group_coordinator::Groups;
+use network::Reply;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
 use protocol::messages::add_offsets_to_txn_response::AddOffsetsToTxnResponse;
 use protocol::messages::add_partitions_to_txn_request::{AddPartitionsToTxnRequest, AddPartitionsToTxnTopic};
@@ -20,7 +19,8 @@ use protocol::messages::add_partitions_to_txn_response::{
 use protocol::wire::Refusing;
 use std::borrow::Cow;
 use std::sync::Arc;
-use txn::Add;
+use txn_coordinator::Add;
+use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
 
 /// From this version on several transactions are asked about at once.
 const SEVERAL_SINCE: i16 = 4;
@@ -114,7 +114,7 @@ async fn outcome(broker: &Broker, client: Option<&Caller>, add: &Add) -> Vec<Err
         return faults.into_iter().map(|fault| fault.unwrap_or(ErrorCode::OperationNotAttempted)).collect();
     }
     match ask(broker, &add.id, |all, now, ticket, effects| all.add(now, ticket, add.clone(), effects)).await {
-        Ok(txn::Reply::Partitions(codes)) => codes,
+        Ok(txn_coordinator::Reply::Partitions(codes)) => codes,
         Ok(_) => vec![super::mismatch().code; add.partitions.len()],
         Err(refusal) => vec![refusal.code; add.partitions.len()],
     }

@@ -4,15 +4,15 @@ use super::{ask, check_id, mismatch};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, ProducerId, Refusal};
-use net::Reply;
+use network::Reply;
 use protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use protocol::messages::describe_transactions_response::{DescribeTransactionsResponse, TopicData, TransactionState};
 use protocol::messages::list_transactions_request::ListTransactionsRequest;
 use protocol::messages::list_transactions_response::{self as listed, ListTransactionsResponse};
 use std::borrow::Cow;
 use std::sync::Arc;
-use txn::{Entry, Filter, State, TransactionalId};
+use txn_coordinator::{Entry, Filter, State, TransactionalId};
+use types::{ErrorCode, ProducerId, Refusal};
 
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeTransactionsRequest<'_>) -> Reply {
     let ids: Vec<String> = request.transactional_ids.iter().map(ToString::to_string).collect();
@@ -41,8 +41,8 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeTr
 async fn describe(broker: &Broker, id: &str) -> Result<Entry, Refusal> {
     check_id(id)?;
     match ask(broker, id, |all, _, ticket, effects| all.describe(ticket, id, effects)).await? {
-        txn::Reply::Described(Some(entry)) => Ok(*entry),
-        txn::Reply::Described(None) => {
+        txn_coordinator::Reply::Described(Some(entry)) => Ok(*entry),
+        txn_coordinator::Reply::Described(None) => {
             Err(Refusal::new(ErrorCode::TransactionalIdNotFound, "no producer has used the transactional id"))
         }
         _ => Err(mismatch()),
@@ -73,7 +73,7 @@ fn state_of(caller: &Caller, id: String, entry: &Entry) -> TransactionState<'sta
 pub(crate) fn handle_list(broker: &Arc<Broker>, caller: &Caller, request: &ListTransactionsRequest<'_>) -> Reply {
     let pattern = match request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty()) {
         None => None,
-        Some(pattern) => match group::compile_names(pattern) {
+        Some(pattern) => match group_coordinator::compile_names(pattern) {
             Ok(pattern) => Some(pattern),
             Err(why) => {
                 let why = format!("the pattern of transactional ids is no regular expression: {why}");
@@ -103,11 +103,11 @@ pub(crate) fn handle_list(broker: &Arc<Broker>, caller: &Caller, request: &ListT
         let mut response = ListTransactionsResponse { unknown_state_filters, ..ListTransactionsResponse::default() };
         for answer in answers {
             let outcome = match answer {
-                Ok(answer) => answer.await.unwrap_or_else(|_| Ok(txn::Reply::Listed(Vec::new()))),
+                Ok(answer) => answer.await.unwrap_or_else(|_| Ok(txn_coordinator::Reply::Listed(Vec::new()))),
                 Err(refusal) => Err(refusal),
             };
             match outcome {
-                Ok(txn::Reply::Listed(all)) => {
+                Ok(txn_coordinator::Reply::Listed(all)) => {
                     let is_seen = |id: &str| caller.may(Operation::Describe, Resource::transactional_id(id));
                     let is_meant = |id: &str| pattern.as_ref().is_none_or(|pattern| pattern.is_match(id));
                     let admitted = all.into_iter().filter(|(id, ..)| is_meant(id) && is_seen(id));

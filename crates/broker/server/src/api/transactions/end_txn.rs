@@ -4,14 +4,14 @@ use super::{FENCED_SINCE, ask_with_spare, check_id, mismatch, understood};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ProducerEpoch, ProducerId, Refusal};
-use net::Reply;
+use coordinator_core::{Outcome, Transaction};
+use network::Reply;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::end_txn_response::EndTxnResponse;
 use protocol::wire::Refusing;
-use rsm::{Outcome, Transaction};
 use std::sync::Arc;
-use txn::End;
+use txn_coordinator::End;
+use types::{ProducerEpoch, ProducerId, Refusal};
 
 /// From this version on the client takes its next epoch from the answer.
 const NEXT_EPOCH_SINCE: i16 = 5;
@@ -50,7 +50,7 @@ async fn ended(broker: &Broker, end: &End) -> Result<Transaction, Refusal> {
         transactions.end(now, ticket, &End { spare, ..end.clone() }, effects);
     });
     match reply.await? {
-        txn::Reply::Producer(producer) => Ok(producer),
+        txn_coordinator::Reply::Producer(producer) => Ok(producer),
         _ => Err(mismatch()),
     }
 }

@@ -5,14 +5,14 @@ use super::{ask_with_spare, check_id, mismatch, understood};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource, ResourceType};
-use base::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
-use net::Reply;
+use coordinator_core::Transaction;
+use network::Reply;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::init_producer_id_response::InitProducerIdResponse;
 use protocol::wire::Refusing;
-use rsm::Transaction;
 use std::sync::Arc;
-use txn::Init;
+use txn_coordinator::Init;
+use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
 
 /// From this version on clients know PRODUCER_FENCED.
 const FENCED_SINCE: i16 = 4;
@@ -73,7 +73,7 @@ async fn producer_of(broker: &Broker, init: &Init) -> Result<Transaction, Refusa
         transactions.init(now, ticket, Init { spare, ..init.clone() }, effects);
     });
     match reply.await? {
-        txn::Reply::Producer(producer) => Ok(producer),
+        txn_coordinator::Reply::Producer(producer) => Ok(producer),
         _ => Err(mismatch()),
     }
 }

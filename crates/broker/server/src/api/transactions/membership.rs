@@ -5,18 +5,18 @@
 use super::ask;
 use crate::broker::Broker;
 use crate::coordinators::TransactionCoordinator;
-use base::{ErrorCode, NodeId, Refusal};
-use net::{Address, PeerError};
+use coordinator_core::Transaction;
+use network::{Address, PeerError};
 use protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
 };
 use protocol::messages::add_partitions_to_txn_response::AddPartitionsToTxnResponse;
-use rsm::Transaction;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::time::Duration;
 use tokio::time::Instant;
-use txn::Add;
+use txn_coordinator::Add;
+use types::{ErrorCode, NodeId, Refusal};
 
 /// The version in which a coordinator on another node is asked.
 const VERSION: i16 = 5;
@@ -63,7 +63,7 @@ pub(crate) fn is_moving(code: ErrorCode) -> bool {
 }
 
 async fn ask_once(broker: &Broker, joining: &Joining<'_>) -> Result<Vec<ErrorCode>, Refusal> {
-    let (image, topic) = (broker.image(), <txn::Transactions as crate::coordinators::Hosted>::TOPIC);
+    let (image, topic) = (broker.image(), <txn_coordinator::Transactions as crate::coordinators::Hosted>::TOPIC);
     let index = TransactionCoordinator::shard_of(&image, joining.id)?;
     let partition = image.topics().by_name(topic).and_then(|topic| topic.partition(index));
     let leader = partition.map_or(NodeId::NONE, |partition| partition.leader);
@@ -90,7 +90,7 @@ async fn ask_here(broker: &Broker, joining: &Joining<'_>) -> Result<Vec<ErrorCod
         client_version: if joining.adds { 2 } else { 0 },
     };
     match ask(broker, joining.id, |all, now, ticket, effects| all.add(now, ticket, add, effects)).await? {
-        txn::Reply::Partitions(codes) => Ok(codes),
+        txn_coordinator::Reply::Partitions(codes) => Ok(codes),
         _ => Err(super::mismatch()),
     }
 }

@@ -5,15 +5,15 @@ use crate::coordinators::markers::{Marker, Writing};
 use crate::partitions::partition::{CommitGroup, Signal};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, ProducerEpoch, ProducerId};
-use net::Reply;
+use coordinator_core::{Outcome, TransactionEnd};
+use network::Reply;
 use protocol::messages::write_txn_markers_request::{WritableTxnMarker, WriteTxnMarkersRequest};
 use protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult, WriteTxnMarkersResponse,
 };
-use rsm::{Outcome, TransactionEnd};
 use std::borrow::Cow;
 use std::sync::Arc;
+use types::{ErrorCode, ProducerEpoch, ProducerId};
 
 /// How long markers may wait for replicas, ms. Coordinators ask again after that.
 const COMMIT_MS_MAX: i64 = 25_000;

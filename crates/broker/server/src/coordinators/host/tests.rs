@@ -5,20 +5,20 @@ use super::Host;
 use crate::coordinators::{Answer, Driver, Outbox};
 use crate::partitions::partition::tests::{partition, replace_log, settle};
 use crate::partitions::partition::{Observer, Partition};
-use base::{Clock, ErrorCode, LeaderEpoch, Monotonic, Refusal, SeededRng, Timestamp};
-use disks::Committer;
-use group::{Groups, Reply, RequestContext, Settings};
+use coordinator_core::{Effects, Now};
+use group_coordinator::{Groups, Reply, RequestContext, Settings};
+use log_dirs::Committer;
 use metadata::MetadataImage;
+use partition_log::{Disk, FaultyMemDisk};
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,
 };
 use record::{BatchBuilder, BatchOptions, NewRecord};
-use rsm::{Effects, Now};
 use std::path::Path;
 use std::sync::{Arc, Weak};
-use storage::{Disk, FaultyMemDisk};
 use telemetry::Metrics;
-use testing::ManualClock;
+use test_util::ManualClock;
+use types::{Clock, ErrorCode, LeaderEpoch, Monotonic, Refusal, SeededRng, Timestamp};
 
 const NOW: Now = Now { mono: Monotonic(0), wall: Timestamp(1_000) };
 
@@ -87,7 +87,7 @@ impl Rig {
 
     /// Bytes of the log's batches, at least 1 MiB where a test asks for it.
     fn partition_bytes(&self) -> usize {
-        let all = self.partition.read_own(base::Offset::ZERO, usize::MAX >> 1).unwrap();
+        let all = self.partition.read_own(types::Offset::ZERO, usize::MAX >> 1).unwrap();
         assert!(all.len() > 1 << 20, "{}", all.len());
         all.len()
     }
@@ -146,7 +146,7 @@ fn r41_a_large_decision_is_loaded_again() {
     let mut answer = rig.ask_for(40_000).unwrap();
     rig.settle();
     assert!(matches!(answer.try_recv(), Ok(Ok(Reply::OffsetCommit(_)))));
-    assert_eq!(rig.partition.read_own(base::Offset::ZERO, 1).unwrap().len(), rig.partition_bytes(), "one batch");
+    assert_eq!(rig.partition.read_own(types::Offset::ZERO, 1).unwrap().len(), rig.partition_bytes(), "one batch");
     let again = rig.reopened();
     let mut offsets = 0;
     again.look(|groups| offsets = groups.offsets().of_group("g").map_or(0, |topics| topics["t"].len()));
@@ -213,6 +213,6 @@ fn i1_the_high_watermark_of_a_later_leader_confirms_no_commit() {
     rig.host = Host::new(partition, LeaderEpoch(0), Arc::new(clock), Arc::default(), Arc::new(outbox), image);
     rig.load();
     let mut answer = rig.ask().unwrap();
-    assert_eq!(rig.partition.high_watermark(), base::Offset(1));
+    assert_eq!(rig.partition.high_watermark(), types::Offset(1));
     assert!(answer.try_recv().is_err(), "its record was cut off");
 }

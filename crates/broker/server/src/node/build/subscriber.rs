@@ -8,14 +8,14 @@ use crate::replicas::Replicas;
 use crate::request::departed::Departed;
 use crate::request::rights::Rights;
 use crate::request::throttle::{self, Throttle};
-use base::Clock;
 use config::NodeConfig;
 use metadata::{Changes, MetadataImage};
-use net::{ConnectionQuotas, QuotaLimits};
-use quorum::Subscriber;
+use network::{ConnectionQuotas, QuotaLimits};
+use raft_runtime::Subscriber;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use types::Clock;
 
 /// Opening this many partitions at once takes much memory that a node at rest does not need, so it is given back.
 const MANY_PARTITIONS: usize = 256;

@@ -8,10 +8,10 @@
 
 use super::Thread;
 use crate::broker::Broker;
-use base::{Clock, Monotonic};
+use partition_log::Pace;
 use std::cell::Cell;
 use std::time::Duration;
-use storage::Pace;
+use types::{Clock, Monotonic};
 
 /// The longest rest. Longer work was mostly waiting for the disk, which is a rest for the cores.
 const REST_MAX: Duration = Duration::from_millis(20);
@@ -102,11 +102,11 @@ impl Drop for Paced<'_> {
 #[cfg(test)]
 mod tests {
     use super::{HURRIED, Paced, REST_MAX, STRETCH_MAX, Thread};
-    use base::Clock;
+    use partition_log::Pace;
     use std::cell::{Cell, RefCell};
     use std::time::Duration;
-    use storage::Pace;
-    use testing::ManualClock;
+    use test_util::ManualClock;
+    use types::Clock;
 
     /// How long a pace waits altogether when each of these stretches of work, in milliseconds, handles 1,000 bytes.
     fn waited_ms(bytes_per_second: f64, work_ms: &[u64]) -> u128 {

@@ -3,10 +3,10 @@
 use super::TIMEOUT;
 use crate::broker::Broker;
 use crate::node::errands::Errands;
-use base::{ErrorCode, Monotonic, Refusal};
 use metadata::MetadataVersion;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use std::sync::Arc;
+use types::{ErrorCode, Monotonic, Refusal};
 
 /// Between two looks at the metadata, ms.
 const CHECK_MS: i64 = 2_000;

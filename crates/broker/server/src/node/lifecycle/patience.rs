@@ -2,7 +2,7 @@
 //!
 //! A node waits for absent controllers without a limit, since machines start in any order. Kafka gives up then too.
 
-use base::{ErrorCode, Monotonic};
+use types::{ErrorCode, Monotonic};
 
 /// An election, or the end of an earlier start's session, takes less than this.
 const QUIET_MS: i64 = 5_000;

@@ -3,13 +3,13 @@
 
 use crate::broker::Broker;
 use crate::lag::{self, Place};
-use ::lag::history::Sum;
-use base::Timestamp;
-use group::Reading;
+use consumer_lag::history::Sum;
+use group_coordinator::Reading;
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
 use telemetry::Exposition;
+use types::Timestamp;
 
 /// Writes what is known of the groups that this node coordinates, and looks at no more than `places_max` partitions.
 /// Returns those that it has looked at.

@@ -1,13 +1,13 @@
 //! Appending to a partition: the checks of a produced batch, and who asks for its commit.
 
 use super::{Event, Partition, Queued, State, offline, wake};
-use base::{Awaited, ErrorCode, LeaderEpoch, Offset, Refusal, Timestamp};
 use config::CompressionType;
+use coordinator_core::{Outcome, Transaction, TransactionEnd};
+use partition_log::{AppendError, Appended, Log, NewTransaction, ProducerRefusal};
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
 use record::{Codec, Compression, DECOMPRESSED_BATCH_BYTES_MAX, ProducePolicy, TimestampType, ValidBatch};
-use rsm::{Outcome, Transaction, TransactionEnd};
 use std::sync::Arc;
-use storage::{AppendError, Appended, Log, NewTransaction, ProducerRefusal};
+use types::{Awaited, ErrorCode, LeaderEpoch, Offset, Refusal, Timestamp};
 
 /// Says where the commit of records appended with acks=all is asked for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

@@ -1,9 +1,9 @@
 //! Compaction of a partition's log: what may be cleaned, and when the new segments count.
 
 use super::{Partition, State};
-use base::{Offset, Timestamp};
+use partition_log::{CleanedSegment, CleaningPlan, Deletion, Dirt, DiskError, ReadError};
 use std::sync::atomic::Ordering;
-use storage::{CleanedSegment, CleaningPlan, Deletion, Dirt, DiskError, ReadError};
+use types::{Offset, Timestamp};
 
 impl State {
     /// Returns the offset below which the log is on disk. With `durability=pagecache` only flushes advance it.

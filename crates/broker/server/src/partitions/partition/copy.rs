@@ -2,11 +2,11 @@
 
 use super::append::append_refusal;
 use super::{Partition, Queued, offline, wake};
-use base::{ErrorCode, LeaderEpoch, Offset, Refusal, Timestamp};
-use disks::Commit;
+use log_dirs::Commit;
+use partition_log::{AppendError, DiskError, Log, LogError};
 use record::{BatchHeader, Batches};
 use std::sync::Arc;
-use storage::{AppendError, DiskError, Log, LogError};
+use types::{ErrorCode, LeaderEpoch, Offset, Refusal, Timestamp};
 
 /// Where a follower stands in its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

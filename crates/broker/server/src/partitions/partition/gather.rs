@@ -3,10 +3,10 @@
 //! is busy with a slow sync, the next fetch of a follower does.
 
 use super::{Partition, Queued, Signal, State, wake};
-use base::Monotonic;
-use disks::Commit;
+use log_dirs::Commit;
 use replication::Gathering;
 use std::sync::Arc;
+use types::Monotonic;
 
 impl State {
     /// Whether new records are held back.

@@ -4,11 +4,11 @@
 use super::append::append_refusal;
 use super::copy::{append_batches, whole_len};
 use super::{Home, Partition, offline};
-use base::{ErrorCode, Offset, Refusal, Timestamp, Uuid};
-use disks::{Committer, LogDirHandle};
+use log_dirs::{Committer, LogDirHandle};
+use partition_log::{AppendError, DiskError, Folder, GivenUp, Log, LogConfig, ProducerStates};
 use record::Batches;
 use std::sync::Arc;
-use storage::{AppendError, DiskError, Folder, GivenUp, Log, LogConfig, ProducerStates};
+use types::{ErrorCode, Offset, Refusal, Timestamp, Uuid};
 
 /// Bytes that are copied while the partition waits. More of them are copied before.
 pub(crate) const REST_BYTES_MAX: usize = 256 << 10;
@@ -104,7 +104,7 @@ impl Partition {
             return Err((NotMoved::NotYet, Box::new(copy)));
         }
         let synced = copy.ticket().and_then(|ticket| {
-            storage::commit(to.dir.disk().as_ref(), to.dir.path(), None, ticket.as_slice())?;
+            partition_log::commit(to.dir.disk().as_ref(), to.dir.path(), None, ticket.as_slice())?;
             to.write_ahead.settle()?;
             exchange(&copy)
         });

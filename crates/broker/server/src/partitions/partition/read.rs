@@ -1,11 +1,11 @@
 //! Reading: batches by offset, offsets by time, ends of epochs.
 
 use super::{Event, Isolation, Moved, Partition, State, offline};
-use base::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, Timestamp, TopicPartition, Uuid};
+use partition_log::{ReadError, Slice, TxnEntry};
+use remote_storage::Records;
 use replication::Follower;
 use std::sync::Arc;
-use storage::{ReadError, Slice, TxnEntry};
-use stores::Records;
+use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, Timestamp, TopicPartition, Uuid};
 
 /// A fetch's question to one partition.
 #[derive(Clone, Copy, Debug)]
@@ -225,11 +225,11 @@ impl Partition {
     ///
     /// # Errors
     /// When another node leads.
-    pub(crate) fn readable_range(&self) -> Result<lag::Log, Refusal> {
+    pub(crate) fn readable_range(&self) -> Result<consumer_lag::Log, Refusal> {
         let state = self.lock();
         state.check(LeaderEpoch::NONE)?;
         let (start, stable_end) = (state.log.log_start().0, state.last_stable_offset().0);
-        Ok(lag::Log { start, stable_end, end: state.replica.high_watermark().0 })
+        Ok(consumer_lag::Log { start, stable_end, end: state.replica.high_watermark().0 })
     }
 
     /// Whether offsets may hold nothing to read: markers and aborted records, or what compaction has left out.
@@ -390,7 +390,7 @@ fn diverging(state: &State, request: &ReadRequest) -> Result<Option<(LeaderEpoch
 fn readable(
     state: &State,
     isolation: Isolation,
-    found: Option<storage::FoundTimestamp>,
+    found: Option<partition_log::FoundTimestamp>,
 ) -> Result<Option<FoundOffset>, Refusal> {
     match found.filter(|found| found.offset < state.bound(isolation)) {
         Some(found) => Ok(Some(FoundOffset {

@@ -1,9 +1,9 @@
 //! Records that a partition gives up: by DeleteRecords and by retention.
 
 use super::{Event, Partition, Signal, wake};
-use base::{ErrorCode, LeaderEpoch, Monotonic, Offset, Refusal, Timestamp};
+use partition_log::{Deletion, OffsetCheckpoint, ReadError};
 use std::sync::Arc;
-use storage::{Deletion, OffsetCheckpoint, ReadError};
+use types::{ErrorCode, LeaderEpoch, Monotonic, Offset, Refusal, Timestamp};
 
 impl Partition {
     /// Wants the log start moved up to `before`, or to the high watermark, and says where to. It moves once its

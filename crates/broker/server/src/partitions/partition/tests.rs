@@ -2,10 +2,10 @@ mod gather;
 
 use super::append::Asks;
 use super::{CommitGroup, Event, Home, Partition, Signal, log_config};
-use base::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, TopicPartition};
 use config::TopicConfig;
-use disks::Room;
-use disks::{Commit, Committer, LAG_MS_MAX};
+use log_dirs::Room;
+use log_dirs::{Commit, Committer, LAG_MS_MAX};
+use partition_log::{Disk, DiskError, FaultyMemDisk, Log, LogOptions, OffsetCheckpoint, commit};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use replication::{Decision, Replica};
 use std::collections::BTreeMap;
@@ -13,9 +13,9 @@ use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
 use std::task::{Context, Waker};
-use storage::{Disk, DiskError, FaultyMemDisk, Log, LogOptions, OffsetCheckpoint, commit};
 use telemetry::ReplicaMetrics;
-use testing::ManualClock;
+use test_util::ManualClock;
+use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, TopicPartition};
 
 /// A partition of topic `t` that this node leads, on a disk in memory.
 pub(crate) fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -> Arc<Partition> {
@@ -63,14 +63,14 @@ fn elect(partition: &Arc<Partition>, leader: i32, epoch: i32, (replicas, isr): (
 #[test]
 fn r32_what_an_idempotent_producer_is_told_never_makes_it_begin_its_sequences_anew() {
     use super::append::append_refusal;
-    use storage::{AppendError, ProducerRefusal};
+    use partition_log::{AppendError, ProducerRefusal};
     let damaged = || AppendError::Damaged(record::BatchError::InvalidLength(-1));
     let fenced = ProducerRefusal::Fenced {
-        id: base::ProducerId(7),
-        current: base::ProducerEpoch(2),
-        got: base::ProducerEpoch(1),
+        id: types::ProducerId(7),
+        current: types::ProducerEpoch(2),
+        got: types::ProducerEpoch(1),
     };
-    let gap = ProducerRefusal::OutOfOrder { id: base::ProducerId(7), last: 5, got: 9 };
+    let gap = ProducerRefusal::OutOfOrder { id: types::ProducerId(7), last: 5, got: 9 };
     for error in [damaged(), AppendError::Producer(fenced), AppendError::Producer(gap)] {
         assert_ne!(append_refusal(error).code, ErrorCode::UnknownServerError);
     }
@@ -240,7 +240,7 @@ fn what_acks_1_wrote_is_committed_once_somebody_waits_for_it_or_the_bound_is_rea
     let disk = FaultyMemDisk::new(1);
     disk.create_dir(Path::new("/d")).unwrap();
     let clock = Arc::new(ManualClock::default());
-    let committer = Arc::new(Committer::new(Arc::clone(&clock) as Arc<dyn base::Clock>));
+    let committer = Arc::new(Committer::new(Arc::clone(&clock) as Arc<dyn types::Clock>));
     let partition = partition(&disk, &committer, 0);
     let append = |acks| {
         let bytes = batch();
@@ -521,7 +521,7 @@ fn a_single_pagecache_replica_forgets_transactions_that_have_ended() {
     disk.create_dir(Path::new("/d")).unwrap();
     let partition = partition(&disk, &Arc::new(Committer::new(Arc::new(ManualClock::default()))), 0);
     use_page_cache(&partition);
-    let transaction @ (producer_id, producer_epoch) = (base::ProducerId(7), base::ProducerEpoch(0));
+    let transaction @ (producer_id, producer_epoch) = (types::ProducerId(7), types::ProducerEpoch(0));
     let options =
         BatchOptions { producer_id, producer_epoch, base_sequence: 0, transactional: true, ..Default::default() };
     let mut builder = BatchBuilder::new(options);
@@ -529,7 +529,11 @@ fn a_single_pagecache_replica_forgets_transactions_that_have_ended() {
     partition.append_internal(&builder.build(), Timestamp(0)).unwrap();
     let remembered = || partition.lock().log.producers().first_unstable(Offset::ZERO);
     assert_eq!(remembered(), Some(Offset::ZERO));
-    let end = rsm::TransactionEnd { transaction, outcome: rsm::Outcome::Commit, coordinator_epoch: 0 };
+    let end = coordinator_core::TransactionEnd {
+        transaction,
+        outcome: coordinator_core::Outcome::Commit,
+        coordinator_epoch: 0,
+    };
     partition.append_marker(end, false, Timestamp(0)).unwrap();
     assert_eq!(remembered(), None);
 }

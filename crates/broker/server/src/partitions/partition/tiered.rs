@@ -2,10 +2,10 @@
 //! there.
 
 use super::{FoundOffset, Partition, State};
-use base::{LeaderEpoch, Offset, Refusal, Timestamp};
 use config::Origin;
-use storage::{DiskError, LogError, ReadError, SegmentFiles, TxnEntry};
-use tiers::{Lineage, LocalLog, LocalSegment, Policy, RemoteLog};
+use partition_log::{DiskError, LogError, ReadError, SegmentFiles, TxnEntry};
+use remote_log::{Lineage, LocalLog, LocalSegment, Policy, RemoteLog};
+use types::{LeaderEpoch, Offset, Refusal, Timestamp};
 
 impl State {
     /// Whether nobody may write before it is known what tiered storage holds. The first record of another leader ends
@@ -96,7 +96,7 @@ impl Partition {
                 partition = %self.tp, %from, to = %readable,
                 "remote log metadata is missing for this offset range, so it cannot be read. Restore {}, or delete \
                  the range with DeleteRecords",
-                tiers::METADATA_TOPIC
+                remote_log::METADATA_TOPIC
             );
         }
         let to = remote.covered_to(local, &lineage);

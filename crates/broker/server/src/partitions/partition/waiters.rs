@@ -2,11 +2,11 @@
 //! asked for at once.
 
 use super::{Event, Partition, Queued, wake};
-use base::{Awaited, LeaderEpoch, NodeId, Offset, Refusal};
-use disks::{Commit, Committer};
+use log_dirs::{Commit, Committer};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 use tokio::sync::Notify;
+use types::{Awaited, LeaderEpoch, NodeId, Offset, Refusal};
 
 /// Wakes a waiting request, or the thread that looks after it.
 #[derive(Default)]

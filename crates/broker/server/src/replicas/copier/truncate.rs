@@ -9,13 +9,13 @@ use crate::node::checkpoint;
 use crate::partitions::partition::{Copied, Partition};
 use crate::replicas::{Key, address_of};
 use crate::tiers::StateAfter;
-use base::{ErrorCode, LeaderEpoch, Offset, Refusal};
+use partition_log::checkpoint_name::{CLEANER, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
 use std::borrow::Cow;
-use storage::checkpoint_name::{CLEANER, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
+use types::{ErrorCode, LeaderEpoch, Offset, Refusal};
 
 const LIST_OFFSETS_VERSION: i16 = 11;
 const EPOCHS_VERSION: i16 = 4;

@@ -1,5 +1,4 @@
 use super::{LINES_MAX, sentences};
-use base::Uuid;
 use controller::VersionedRecord;
 use metadata::{Changes, MetadataImage};
 use protocol::messages::config_record::ConfigRecord;
@@ -7,6 +6,7 @@ use protocol::messages::partition_record::PartitionRecord;
 use protocol::messages::remove_topic_record::RemoveTopicRecord;
 use protocol::messages::topic_record::TopicRecord;
 use protocol::metadata_record::MetadataRecord;
+use types::Uuid;
 
 fn topic(name: &str, id: u128) -> VersionedRecord {
     let record = TopicRecord { name: name.to_owned().into(), topic_id: Uuid(id), ..TopicRecord::default() };

@@ -7,7 +7,6 @@ use crate::batches;
 use crate::canon::tree;
 use crate::script::Script;
 use crate::wire::{Answer, Wire, body};
-use base::{ProducerEpoch, ProducerId, Uuid};
 use protocol::messages::add_partitions_to_txn_request as adding;
 use protocol::messages::alter_user_scram_credentials_request::{
     AlterUserScramCredentialsRequest, ScramCredentialDeletion,
@@ -39,6 +38,7 @@ use record::BatchOptions;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::fmt::Debug;
+use types::{ProducerEpoch, ProducerId, Uuid};
 
 /// Asks, and says what was answered in the words of the table.
 pub(super) type Question = fn(&mut Wire, &World) -> String;

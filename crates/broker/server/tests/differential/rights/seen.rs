@@ -4,8 +4,8 @@
 use super::questions::World;
 use crate::canon::Value;
 use authorizer::Operation;
-use base::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
+use types::ErrorCode;
 
 /// Fields that name what a structure is about, the first that says something.
 const LABELS: [&str; 10] = [

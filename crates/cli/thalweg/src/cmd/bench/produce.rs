@@ -3,10 +3,10 @@
 use super::{Figures, Latencies};
 use crate::output::{Failure, Progress};
 use crate::time::now_millis;
-use base::SeededRng;
 use client::{Client, Delivery, Producer, ProducerOptions, ToSend};
 use std::collections::VecDeque;
 use tokio::time::Instant;
+use types::SeededRng;
 
 /// Records of one size begin at another letter of the same text.
 const TEXT_BYTES: usize = 64 * 1024;

@@ -6,10 +6,10 @@ use super::health::SHOWN_MAX;
 use super::{FEATURE_HEADINGS, feature_as_json, feature_row, look};
 use crate::options::Format;
 use crate::output::{self, Failure};
-use base::ErrorCode;
 use client::{Admin, BrokerNode, ClusterDescription, Fault, FeatureLevel, Health, QuorumDescription, QuorumReplica};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;
+use types::ErrorCode;
 
 pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
     let health = if_told(admin.health().await)?;

@@ -3,10 +3,10 @@
 use crate::time::now_millis;
 use console::{Answering, Asked, Sql};
 use http_server::Sender;
-use queries::{Error, Patience, Registered, Session, Sink, kept_queries};
-use registry::Cluster;
+use schema_registry::Cluster;
 use serde_json::json;
-use sql::{Catalog, Outcome, Type, Value};
+use sql_planner::{Catalog, Outcome, Type, Value};
+use sql_server::{Error, Patience, Registered, Session, Sink, kept_queries};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -63,7 +63,7 @@ async fn answer(catalog: Catalog, asked: Asked, lines: Sender) -> Result<(), Err
         }
         Outcome::Queries => {
             let queries = kept_queries(&asked.client).await?.into_iter();
-            let row = |query: queries::KeptQuery| {
+            let row = |query: sql_server::KeptQuery| {
                 let state = if query.is_paused { "paused" } else { "at work" };
                 vec![query.id, state.to_owned(), query.topic, query.application, query.statement]
             };
@@ -113,7 +113,8 @@ impl Sink for Rows {
             return Err(Error::Gone);
         }
         self.count += 1;
-        let texts: Vec<String> = row.iter().zip(&self.types).map(|(value, of)| sql::to_text(value, of)).collect();
+        let texts: Vec<String> =
+            row.iter().zip(&self.types).map(|(value, of)| sql_planner::to_text(value, of)).collect();
         self.out.push_str(&format!("{}\n", json!({"row": texts})));
         Ok(())
     }

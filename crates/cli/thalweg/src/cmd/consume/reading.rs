@@ -6,7 +6,6 @@ use crate::cmd::topic::chosen;
 use crate::names;
 use crate::output::{self, Failure, Progress};
 use crate::position::Position;
-use base::ErrorCode;
 use client::{
     Admin, Client, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, Isolation, OutOfRange, PartitionRecords,
     Place, Polled, Start,
@@ -20,6 +19,7 @@ use tokio::io::Interest;
 use tokio::net::unix::pipe::Sender;
 use tokio::signal::unix::{SignalKind, signal};
 use tokio::time::{Duration, Instant};
+use types::ErrorCode;
 
 /// How often a group's offsets are committed, as `auto.commit.interval.ms`.
 const COMMIT_EVERY: Duration = Duration::from_secs(5);

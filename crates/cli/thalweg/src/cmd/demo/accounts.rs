@@ -5,13 +5,13 @@
 
 use super::rides::{Plan, make_topic, on_a_loop};
 use crate::output::Failure;
-use base::SeededRng;
 use client::{
     Client, ClientOptions, Consumer, ConsumerOptions, Isolation, Producer, ProducerOptions, Start, ToSend,
     Transactional,
 };
 use std::ops::ControlFlow;
 use tokio::time::Duration;
+use types::SeededRng;
 
 const ACCOUNTS: u64 = 100;
 const TRANSFERS: u64 = 1_000;

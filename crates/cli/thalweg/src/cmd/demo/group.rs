@@ -3,12 +3,12 @@
 use super::rides::{Plan, on_a_loop};
 use crate::cmd::storage::new_cluster_id as random_id;
 use crate::output::Failure;
-use base::Uuid;
 use client::{Admin, Client, ClientOptions, CommittedOffset, Isolation, Lane, Place};
 use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use tokio::time::{Duration, Instant};
+use types::Uuid;
 
 /// How long two consumers may take to share the partitions.
 const SHARING_MAX: Duration = Duration::from_secs(10);

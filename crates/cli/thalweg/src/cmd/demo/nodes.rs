@@ -4,7 +4,6 @@ use super::DEFAULT_ADDRESS;
 use super::rides::{self, Plan, Report, on_a_loop};
 use crate::cmd::storage::{check_config, format_for};
 use crate::output::Failure;
-use base::Uuid;
 use client::{Admin, Client, ClientOptions, Producer, ProducerOptions, ToSend};
 use config::Properties;
 use rustix::process::{Pid, Signal, kill_process};
@@ -20,6 +19,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use tokio::sync::oneshot;
 use tokio::task::LocalSet;
 use tokio::time::{Duration, Instant};
+use types::Uuid;
 
 /// The topic whose records are timed, with so many partitions that each node leads some.
 const TIMED_TOPIC: &str = "demo-pulse";

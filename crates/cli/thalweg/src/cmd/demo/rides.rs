@@ -4,7 +4,6 @@
 //! their order, none missing, none twice, no byte changed.
 
 use crate::output::Failure;
-use base::SeededRng;
 use client::{
     Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, Start,
     ToSend, partition_for_key,
@@ -16,6 +15,7 @@ use std::ops::ControlFlow;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::time::{Duration, Instant};
+use types::SeededRng;
 
 const CITIES: [&str; 12] = [
     "Amsterdam",
@@ -189,7 +189,7 @@ async fn make_topic_with(
         ..NewTopic::default()
     };
     match Admin::new(client.clone()).create_topic(&topic, false).await {
-        Err(error) if error.code() != Some(base::ErrorCode::TopicAlreadyExists) => Err(error.into()),
+        Err(error) if error.code() != Some(types::ErrorCode::TopicAlreadyExists) => Err(error.into()),
         _ => Ok(()),
     }
 }

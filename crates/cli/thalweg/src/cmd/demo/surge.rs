@@ -8,13 +8,13 @@ use client::{
     Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, PartitionRecords, Producer,
     ProducerOptions, Start, ToSend,
 };
-use queries::Engine;
-use registry::Cluster;
+use schema_registry::Cluster;
+use sql_server::Engine;
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{self, IsTerminal};
 use std::ops::ControlFlow;
 use std::path::Path;
-use streams::topology::Datum;
+use streams::dsl::Datum;
 use streams::{App, Json, Options};
 use surge::{City, Event, Price};
 use tokio::time::{Duration, Instant};
@@ -63,7 +63,7 @@ async fn run_queries(bootstrap: &str, folder: &Path, client: &Client) -> Result<
     line(surge::SQL)?;
     let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, folder, None)?;
     let session = engine.entry().session(client.clone());
-    for (_, statement) in sql::statements(surge::SQL) {
+    for (_, statement) in sql_planner::statements(surge::SQL) {
         session.change(statement).await?;
     }
     Ok(engine)

@@ -17,7 +17,7 @@ pub(super) fn look(config: Option<&Path>) -> Result<Vec<Finding>, Failure> {
     let mut findings: Vec<Finding> = limit.and_then(descriptors).into_iter().collect();
     let Some(path) = config else { return Ok(findings) };
     let about = path.display().to_string();
-    let resolved = net::resolve_placeholders(&load_properties(path)?).map_err(|error| vec![error.to_string()]);
+    let resolved = network::resolve_placeholders(&load_properties(path)?).map_err(|error| vec![error.to_string()]);
     match resolved.and_then(|properties| NodeConfig::from_properties(&properties)) {
         Err(errors) => {
             let cure = "a node does not start with it: mend the line";
@@ -70,7 +70,7 @@ fn log_dir(dir: &Path) -> Option<Finding> {
 #[cfg(test)]
 mod tests {
     use super::{descriptors, look};
-    use testing::Scratch;
+    use test_util::Scratch;
 
     #[test]
     fn a_low_limit_of_open_files_is_told() {

@@ -3,7 +3,7 @@
 use super::Finding;
 use crate::output::Failure;
 use client::Admin;
-use net::{Channel, ChannelOptions, ClientSecurity};
+use network::{Channel, ChannelOptions, ClientSecurity};
 use std::net::IpAddr;
 use std::sync::Arc;
 use tokio::time::Duration;

@@ -7,11 +7,11 @@ use crate::options::{Connection, Format};
 use crate::output::{self, Failure};
 use crate::position::{Position, position};
 use crate::time::{now_millis, parse_duration_millis, parse_millis};
-use base::ErrorCode;
 use clap::Args;
 use client::{Admin, CommittedOffset, GroupExtras, Isolation, Place};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
+use types::ErrorCode;
 
 #[derive(Args)]
 pub(crate) struct Reset {

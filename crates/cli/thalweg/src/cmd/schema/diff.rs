@@ -2,8 +2,8 @@
 
 use super::{files, said};
 use crate::output::{Failure, line};
-use schemas::Roles;
-use schemas::registry::{State, Version, WhichVersion};
+use schema_formats::Roles;
+use schema_formats::registry::{State, Version, WhichVersion};
 
 /// Longer schemas are shown as all old lines and all new ones.
 const LINES_MAX: usize = 2000;

@@ -3,8 +3,8 @@
 use super::said;
 use crate::output::{Failure, json};
 use clap::Args;
-use schemas::SchemaType;
-use schemas::registry::{Change, NewSchema, Reference, Selection, State, Version};
+use schema_formats::SchemaType;
+use schema_formats::registry::{Change, NewSchema, Reference, Selection, State, Version};
 use serde_json::Value;
 use std::collections::BTreeSet;
 use std::io::Read;

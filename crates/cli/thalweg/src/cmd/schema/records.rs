@@ -5,10 +5,10 @@ use crate::output::Failure;
 use clap::Args;
 use client::Client;
 use record::RecordView;
-use schemas::avro::Form;
-use schemas::data::Reader;
-use schemas::registry::{Change, State, WhichVersion};
-use schemas::{Schema, wire};
+use schema_formats::avro::Form;
+use schema_formats::data::Reader;
+use schema_formats::registry::{Change, State, WhichVersion};
+use schema_formats::{Schema, wire};
 use serde_json::Value;
 use std::cell::RefCell;
 use std::path::Path;
@@ -44,7 +44,7 @@ impl Decoding {
             return Ok(None);
         }
         let registered = match self.decode {
-            true => Some(RefCell::new(Reader::new(registry::load(client).await?))),
+            true => Some(RefCell::new(Reader::new(schema_registry::load(client).await?))),
             false => None,
         };
         Ok(Some(Decoder { registered, key, value }))
@@ -74,7 +74,8 @@ impl Decoder {
     }
 
     fn read(&self, bytes: &[u8], own: Option<&Schema>, header: Option<&[u8]>) -> Result<Option<String>, String> {
-        let text = |read: Result<Value, schemas::Invalid>| read.map(|json| json.to_string()).map_err(|why| why.0);
+        let text =
+            |read: Result<Value, schema_formats::Invalid>| read.map(|json| json.to_string()).map_err(|why| why.0);
         if let Some(schema) = own {
             return match schema {
                 // A file of messages has no index before each.
@@ -90,7 +91,8 @@ impl Decoder {
 
 fn read_alone(file: &Path) -> Result<Schema, Failure> {
     let new = files::read_schema(file, None, Vec::new())?;
-    let kind = new.kind.as_deref().and_then(schemas::SchemaType::from_name).expect("the file's name has told it");
+    let kind =
+        new.kind.as_deref().and_then(schema_formats::SchemaType::from_name).expect("the file's name has told it");
     Schema::parse(kind, &new.text, &[]).map_err(|why| Failure::said(format!("{}: {why}", file.display())))
 }
 
@@ -140,7 +142,7 @@ async fn find(client: &Client, wanted: &str, subject: &str) -> Result<(i32, Arc<
             _ => (wanted, WhichVersion::Latest),
         },
     };
-    let state: State = registry::load(client).await?;
+    let state: State = schema_registry::load(client).await?;
     let version = state.version(name, version, false).map_err(said)?;
     Ok((version.id, Arc::new(state.schema(version).map_err(said)?)))
 }

@@ -1,7 +1,7 @@
 use super::*;
 use config::{NodeConfig, Properties};
 use std::os::unix::fs::PermissionsExt;
-use testing::Scratch;
+use test_util::Scratch;
 
 fn init(dir: &Path, hosts: &[&str]) -> Init {
     let host = hosts.iter().map(|host| (*host).to_owned()).collect();

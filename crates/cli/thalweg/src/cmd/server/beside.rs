@@ -2,7 +2,7 @@
 //! ask for.
 
 use crate::output::Failure;
-use registry::{Anonymous, Cluster, Decided, Entrance, Follower, Logins};
+use schema_registry::{Anonymous, Cluster, Decided, Entrance, Follower, Logins};
 use server::{Decision, ForUsers, Judge, Node, RecordSchemas};
 use std::fmt;
 use std::pin::Pin;

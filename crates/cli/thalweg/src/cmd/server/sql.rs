@@ -3,12 +3,12 @@
 use super::beside::entrance;
 use super::own_cluster;
 use crate::output::Failure;
+use auth::Accounts;
 use authorizer::{Action, Operation, Principal, Resource};
 use http_server::{Listener, Protection, Service};
-use queries::{Authorizer, Engine, User};
-use registry::Anonymous;
-use security::Accounts;
+use schema_registry::Anonymous;
 use server::{Node, NodeUsers};
+use sql_server::{Authorizer, Engine, User};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
@@ -51,7 +51,7 @@ impl Sql {
         let acls = node.for_users().are_judged.then(|| Arc::new(Acls(node.users())) as Arc<dyn Authorizer>);
         let engine = Engine::start(own_cluster(node)?, folder, acls)?;
         let entry = engine.entry();
-        let serve = move |listener| queries::serve(listener, entry, entrance);
+        let serve = move |listener| sql_server::serve(listener, entry, entrance);
         let rest = Service::start("sql", listener, serve).map_err(Failure::said)?;
         tracing::info!(address = rest.url(), "SQL");
         let mut listeners = vec![rest];
@@ -61,8 +61,8 @@ impl Sql {
             let listener = Listener::open(address, &protection).map_err(Failure::said)?;
             let entry = engine.entry();
             let serve = async move |listener: Listener| {
-                let client = registry::connect(entry.cluster().clone(), "thalweg-postgres").await;
-                queries::answer_postgres(listener.into_socket(), entry.session(client), users, tls).await
+                let client = schema_registry::connect(entry.cluster().clone(), "thalweg-postgres").await;
+                sql_server::answer_postgres(listener.into_socket(), entry.session(client), users, tls).await
             };
             let postgres = Service::start("postgres", listener, serve).map_err(Failure::said)?;
             tracing::info!(address = %postgres.address(), "Postgres");

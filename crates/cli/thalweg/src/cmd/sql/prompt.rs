@@ -8,7 +8,7 @@ use rustyline::hint::Hinter;
 use rustyline::history::FileHistory;
 use rustyline::validate::{ValidationContext, ValidationResult, Validator};
 use rustyline::{CompletionType, Config, Context, Editor, Helper};
-use sql::{Catalog, Outcome};
+use sql_planner::{Catalog, Outcome};
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
@@ -199,7 +199,7 @@ impl Validator for Words {
 #[cfg(test)]
 mod tests {
     use super::Words;
-    use sql::Catalog;
+    use sql_planner::Catalog;
 
     #[test]
     fn names_functions_and_keywords_are_completed_in_the_case_that_was_begun() {

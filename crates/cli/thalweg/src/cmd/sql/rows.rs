@@ -2,8 +2,8 @@
 
 use crate::options::Format;
 use crate::output::{Failure, plain};
-use queries::{Error, Sink};
-use sql::{Type, Value};
+use sql_planner::{Type, Value};
+use sql_server::{Error, Sink};
 use std::io::{self, Write};
 
 /// So many rows decide how wide the columns are.
@@ -66,13 +66,13 @@ impl Sink for Rows<'_> {
         if self.format == Format::Json {
             let fields: Vec<String> = cells
                 .map(|((name, of), value)| {
-                    format!("{}:{}", serde_json::Value::from(name.as_str()), sql::to_json(value, of))
+                    format!("{}:{}", serde_json::Value::from(name.as_str()), sql_planner::to_json(value, of))
                 })
                 .collect();
             self.out.push_str(&format!("{{{}}}\n", fields.join(",")));
         } else {
             let cells: Vec<String> =
-                cells.map(|((_, of), value)| plain(&sql::to_text(value, of)).into_owned()).collect();
+                cells.map(|((_, of), value)| plain(&sql_planner::to_text(value, of)).into_owned()).collect();
             match self.widths {
                 Some(_) => self.line(&cells),
                 None => self.waiting.push(cells),

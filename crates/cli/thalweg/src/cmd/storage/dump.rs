@@ -6,12 +6,12 @@ use super::{on, scan};
 use crate::options::Format;
 use crate::output::{Failure, bytes_as_json, line, plain};
 use crate::time::format_millis;
+use partition_log::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 use protocol::wire::DecodeError;
 use record::control::ControlType;
 use record::{BatchView, Codec, RecordView};
 use serde_json::{Value, json};
 use std::path::{Path, PathBuf};
-use storage::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 
 /// A batch that unpacks to more is refused.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;

@@ -6,17 +6,17 @@ use super::load_config;
 use crate::options::{Format, feature};
 use crate::output::{Failure, json, line};
 use crate::time::now_millis;
-use base::{SeededRng, Timestamp, Uuid};
 use clap::Args;
 use config::NodeConfig;
 use metadata::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SUPPORTED_FEATURES};
+use partition_log::{MetaProperties, RealDisk};
 use record::control::{Voter, VoterEndpoint, Voters};
 use scram::NewUser;
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::io::Read;
 use std::path::{Path, PathBuf};
-use storage::{MetaProperties, RealDisk};
+use types::{SeededRng, Timestamp, Uuid};
 
 #[derive(Args)]
 pub(crate) struct FormatArgs {
@@ -91,7 +91,7 @@ pub(crate) fn format_for(config: &NodeConfig, cluster_id: Uuid) -> Result<bool, 
     for dir in &dirs {
         if MetaProperties::load(&RealDisk::new(), dir).map_err(Failure::said)?.is_some() {
             formatted += 1;
-        } else if !storage::is_blank(&RealDisk::new(), dir).map_err(Failure::said)? {
+        } else if !partition_log::is_blank(&RealDisk::new(), dir).map_err(Failure::said)? {
             let what =
                 "is neither empty nor formatted: give another --data, or format it with `thalweg storage format`";
             return Err(Failure::said(format!("{} {what}", dir.display())));
@@ -245,7 +245,7 @@ fn standalone(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters, Failur
 
 fn voter(node_id: i32, directory_id: Uuid, listener: &str, host: &str, port: u16) -> Voter {
     Voter {
-        node: base::NodeId(node_id),
+        node: types::NodeId(node_id),
         directory_id,
         endpoints: vec![VoterEndpoint { name: listener.to_owned(), host: host.to_owned(), port }],
         kraft_version_min: 0,
@@ -324,13 +324,13 @@ fn write_bootstrap(
     // kraft.version is told by control records.
     let others =
         levels.iter().filter(|(name, level)| **level > 0 && *name != METADATA_VERSION && *name != KRAFT_VERSION);
-    let others = others.map(|(name, level)| quorum::feature_level(name, *level));
-    let records: Vec<_> = [quorum::feature_level(METADATA_VERSION, version)]
+    let others = others.map(|(name, level)| raft_runtime::feature_level(name, *level));
+    let records: Vec<_> = [raft_runtime::feature_level(METADATA_VERSION, version)]
         .into_iter()
         .chain(others)
         .chain(users.iter().map(NewUser::record))
         .collect();
-    let written = quorum::write_bootstrap(&RealDisk::new(), dir, Timestamp(now_millis()), &records, voters);
+    let written = raft_runtime::write_bootstrap(&RealDisk::new(), dir, Timestamp(now_millis()), &records, voters);
     written.map_err(Failure::said)
 }
 

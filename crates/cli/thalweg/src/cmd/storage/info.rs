@@ -3,10 +3,10 @@
 use super::{load_config, on};
 use crate::options::Format;
 use crate::output::{Failure, grouped, json, line, size, table};
+use partition_log::{MetaProperties, PartitionDir, RealDisk, parse_partition_dir};
 use serde_json::json;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
-use storage::{MetaProperties, PartitionDir, RealDisk, parse_partition_dir};
 
 /// The content of one log dir.
 struct Dir {

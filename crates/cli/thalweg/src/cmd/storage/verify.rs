@@ -4,12 +4,12 @@ use super::files::{Content, base_offset, content_of};
 use super::{on, scan};
 use crate::options::Format;
 use crate::output::{Failure, grouped, line, size};
+use partition_log::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 use protocol::metadata_record::MetadataRecord;
 use record::BatchView;
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
-use storage::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 
 /// A batch that unpacks to more is refused.
 const DECOMPRESSED_BYTES_MAX: usize = 1 << 30;

@@ -6,7 +6,7 @@ use crate::output::{self, Failure, grouped, size};
 use crate::time::now_millis;
 use clap::Args;
 use client::{Admin, ConfigResource, Isolation, PartitionMetadata, TopicMetadata};
-use schemas::registry::{State, Version, WhichVersion};
+use schema_formats::registry::{State, Version, WhichVersion};
 use serde_json::{Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -146,7 +146,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: Prices, format:
         output::none(format, super::NO_TOPICS);
     }
     let mut figures = Figures::of(admin, &topics).await?;
-    let schemas = registry::load(admin.client()).await.unwrap_or_else(|error| {
+    let schemas = schema_registry::load(admin.client()).await.unwrap_or_else(|error| {
         // A user who may not read them may know the topic all the same.
         tracing::debug!(%error, "schemas are left out");
         State::default()

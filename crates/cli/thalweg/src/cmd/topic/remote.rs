@@ -1,11 +1,11 @@
 //! The bytes that a tiered topic has in its store, as `__remote_log_metadata` tells: the same on Apache Kafka.
 
 use crate::output::Failure;
-use base::Uuid;
 use client::{Client, Isolation, TopicMetadata, read_to_end};
+use remote_log::{Blueprint, METADATA_TOPIC, RemoteLog, RemoteSegment, SegmentState};
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
-use tiers::{Blueprint, METADATA_TOPIC, RemoteLog, RemoteSegment, SegmentState};
+use types::Uuid;
 
 /// Bytes of the copies of each partition.
 pub(super) async fn sizes(client: &Client, topic: &TopicMetadata) -> Result<BTreeMap<i32, u64>, Failure> {
@@ -14,7 +14,7 @@ pub(super) async fn sizes(client: &Client, topic: &TopicMetadata) -> Result<BTre
         return Ok(BTreeMap::new());
     }
     let of_topic =
-        topic.partitions.iter().map(|partition| tiers::metadata_partition(topic.id, partition.partition, count));
+        topic.partitions.iter().map(|partition| remote_log::metadata_partition(topic.id, partition.partition, count));
     let mut logs: BTreeMap<i32, RemoteLog> = BTreeMap::new();
     for partition in of_topic.collect::<BTreeSet<i32>>() {
         fold(client, topic, partition, &mut logs).await?;
@@ -35,7 +35,7 @@ async fn fold(
     read_to_end(client, (METADATA_TOPIC, partition), Isolation::ReadUncommitted, &mut |records| {
         records.for_each(&mut |record| {
             // A record that cannot be read is the node's to tell of.
-            if let Some(Ok((place, event))) = record.value.map(tiers::decode)
+            if let Some(Ok((place, event))) = record.value.map(remote_log::decode)
                 && place.topic_id == topic.id
             {
                 logs.entry(place.partition).or_default().apply(event);
@@ -70,7 +70,7 @@ pub(super) async fn all(client: &Client) -> Result<BTreeMap<Uuid, Copies>, Failu
     for partition in 0..metadata_partitions(client).await? {
         read_to_end(client, (METADATA_TOPIC, partition), Isolation::ReadUncommitted, &mut |records| {
             records.for_each(&mut |record| {
-                if let Some(Ok((place, event))) = record.value.map(tiers::decode) {
+                if let Some(Ok((place, event))) = record.value.map(remote_log::decode) {
                     let copies = topics.entry(place.topic_id).or_default();
                     copies.topic = place.topic;
                     copies.logs.entry(place.partition).or_default().apply(event);
@@ -94,7 +94,7 @@ pub(super) async fn all(client: &Client) -> Result<BTreeMap<Uuid, Copies>, Failu
 async fn metadata_partitions(client: &Client) -> Result<i32, Failure> {
     match client.refresh_topic(METADATA_TOPIC, false).await {
         Ok(metadata) => Ok(i32::try_from(metadata.partitions.len()).unwrap_or(i32::MAX)),
-        Err(error) if error.code() == Some(base::ErrorCode::UnknownTopicOrPartition) => Ok(0),
+        Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => Ok(0),
         Err(error) => Err(error.into()),
     }
 }

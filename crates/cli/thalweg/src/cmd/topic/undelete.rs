@@ -7,12 +7,12 @@ use super::remote::{self, Copies};
 use crate::options::Format;
 use crate::output::{self, Failure, size};
 use crate::time::{format_millis, now_millis};
-use base::{ErrorCode, LeaderEpoch, Uuid};
 use client::{Admin, ConfigResource, Isolation, NewTopic};
 use config::Origin;
+use remote_log::{Blueprint, SegmentState};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};
-use tiers::{Blueprint, SegmentState};
+use types::{ErrorCode, LeaderEpoch, Uuid};
 
 /// How long deleted topics stay, by a config of the nodes.
 const KEPT: &str = "thalweg.tiers.deleted.retention.ms";
@@ -126,7 +126,7 @@ pub(super) async fn run(admin: &Admin, name: &str, id: Option<Uuid>, format: For
 /// Whether a topic of this name is bringing a deleted one back already: an earlier run of this command was ended.
 async fn is_coming_back(admin: &Admin, name: &str) -> Result<bool, Failure> {
     let configs = match admin.describe_configs(&ConfigResource::Topic(name.to_owned())).await {
-        Err(error) if error.code() == Some(base::ErrorCode::UnknownTopicOrPartition) => return Ok(false),
+        Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => return Ok(false),
         configs => configs?,
     };
     let origin = configs.into_iter().find(|config| config.name == Origin::CONFIG).and_then(|config| config.value);

@@ -5,8 +5,7 @@ mod streams;
 
 use super::super::Admin;
 use crate::error::Error;
-use base::ErrorCode;
-use net::Channel;
+use network::Channel;
 use protocol::ApiKey;
 use protocol::extension::{GROUP_JOURNAL, GROUP_LAG};
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
@@ -16,6 +15,7 @@ use protocol::messages::describe_groups_response as classic;
 use protocol::wire::UnknownTags;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
+use types::ErrorCode;
 
 /// From this version on DescribeGroups has tagged fields.
 const CLASSIC_FLEXIBLE_FROM: i16 = 5;
@@ -241,5 +241,5 @@ fn classic_member(member: classic::DescribedGroupMember<'_>, is_consumer: bool) 
 
 /// The assignment that the leader of a classic group wrote.
 fn assignment(bytes: &[u8]) -> Option<BTreeMap<String, Vec<i32>>> {
-    group::embedded::assigned_partitions(bytes).ok().map(|topics| topics.into_iter().collect())
+    group_coordinator::embedded::assigned_partitions(bytes).ok().map(|topics| topics.into_iter().collect())
 }

@@ -6,9 +6,9 @@ use super::super::Admin;
 use super::Place;
 use crate::consumer::{Consumer, ConsumerOptions, EARLIEST, Isolation, LATEST, OutOfRange, Start};
 use crate::error::Error;
-use base::ErrorCode;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
+use types::ErrorCode;
 
 /// One record of each partition is wanted: room for a usual batch. A larger one comes all the same.
 const BATCH_BYTES: i32 = 64 << 10;

@@ -1,12 +1,12 @@
 use super::{Admin, GroupLag, NextRecord, Place, committed};
 use crate::testing::{State, TOPIC, with_broker};
-use base::{ErrorCode, Timestamp};
 use protocol::messages::offset_fetch_response::{
     OffsetFetchResponse, OffsetFetchResponseGroup, OffsetFetchResponsePartition, OffsetFetchResponsePartitions,
     OffsetFetchResponseTopic, OffsetFetchResponseTopics,
 };
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::BTreeMap;
+use types::{ErrorCode, Timestamp};
 
 /// Batches of two records; the record at offset n has the timestamp 1000 n.
 fn fill(state: &mut State) {

@@ -5,12 +5,12 @@
 
 use super::budget::Budget;
 use crate::stores::Fault;
-use base::{Offset, Uuid};
 use fjall::{Keyspace, Slice};
 use std::borrow::Cow;
 use std::ops::Bound;
 use std::sync::Arc;
-use topology::{Bytes, Changes, RowMap, Scan, StateStore, overlay};
+use streams_dsl::{Bytes, Changes, RowMap, Scan, StateStore, overlay};
+use types::{Offset, Uuid};
 
 /// A store that holds changes back is this far behind its changelog at most, so that a start reads the rest quickly.
 const HELD_BACK_RECORDS: i64 = 300_000;

@@ -2,7 +2,7 @@
 
 use super::*;
 use std::os::unix::fs::FileExt;
-use testing::Scratch;
+use test_util::Scratch;
 
 #[derive(Debug)]
 struct OsFile(std::fs::File);

@@ -12,7 +12,7 @@ use rustls::pki_types::pem::PemObject;
 use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, SupportedProtocolVersion};
 use std::path::Path;
-use testing::Scratch;
+use test_util::Scratch;
 use tokio_rustls::TlsStream;
 
 /// Makes certificates into a folder.

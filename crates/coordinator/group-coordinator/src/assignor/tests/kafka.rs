@@ -3,8 +3,8 @@
 
 use super::{Member, World};
 use crate::assignor::{AssignorKind, GroupAssignment, TopicPartitions};
-use base::Uuid;
 use std::collections::{BTreeMap, BTreeSet};
+use types::Uuid;
 
 const VECTORS: &str = include_str!("../../../testdata/kafka-assignors.txt");
 

@@ -7,9 +7,9 @@ use crate::consumer::{ConsumerGroup, LEAVE, LEAVE_STATIC, MemberState, State};
 use crate::settings::{Bounded, MigrationPolicy};
 use crate::testing::{Beat, Joining, World, beats, code, first_beat, joining};
 use crate::{Group, Record, Settings, embedded};
-use base::{ErrorCode, Uuid};
 use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};
 use protocol::messages::consumer_protocol_subscription as subscription;
+use types::{ErrorCode, Uuid};
 
 const T: Uuid = Uuid(1);
 

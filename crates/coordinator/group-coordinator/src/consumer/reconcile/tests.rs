@@ -7,8 +7,8 @@ use crate::assignor::TopicPartitions;
 use crate::consumer::tests_support::owned;
 use crate::consumer::{ConsumerGroup, Member, MemberState, OwnedPartitions, records};
 use crate::step::KeptGroup;
-use base::{ErrorCode, SeededRng, Uuid};
 use std::collections::{BTreeMap, BTreeSet};
+use types::{ErrorCode, SeededRng, Uuid};
 
 const VECTORS: &str = include_str!("../../../testdata/kafka-consumer.txt");
 

@@ -6,8 +6,8 @@ use crate::Record;
 use crate::consumer::ConsumerGroup;
 use crate::consumer::tests_support::owned;
 use crate::step::KeptGroup;
-use base::Uuid;
 use protocol::messages::consumer_group_current_member_assignment_value as value;
+use types::Uuid;
 
 const VECTORS: &str = include_str!("../../../testdata/kafka-consumer.txt");
 

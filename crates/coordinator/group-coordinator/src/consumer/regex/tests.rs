@@ -6,10 +6,10 @@ use crate::consumer::{Config, ConsumerGroup, Member, OwnConfig, ResolvedRegex, S
 use crate::journal::Journal;
 use crate::step::KeptGroup;
 use crate::{Activity, Record, Settings};
-use base::{ErrorCode, Monotonic, Offset, Timestamp};
+use coordinator_core::{Effects, Now};
 use metadata::{MetadataImage, Provenance};
-use rsm::{Effects, Now};
 use std::collections::BTreeSet;
+use types::{ErrorCode, Monotonic, Offset, Timestamp};
 
 const VECTORS: &str = include_str!("../../../testdata/kafka-consumer.txt");
 
@@ -77,7 +77,7 @@ fn an_expression_that_would_take_much_memory_is_refused() {
 
 #[test]
 fn no_pattern_breaks_the_translation() {
-    let mut rng = base::SeededRng::new(848);
+    let mut rng = types::SeededRng::new(848);
     let alphabet: Vec<char> = r"ab\QEpx[]^-:{}(),12?*+|.$&~wWdDé😀".chars().collect();
     for _ in 0..20_000 {
         let length = rng.below(12);
@@ -173,7 +173,7 @@ impl Play {
 
     fn add_topic(&mut self, name: &str) {
         self.new_topics_at += 1;
-        let id = base::Uuid(1_000 + u128::from(self.new_topics_at.unsigned_abs()));
+        let id = types::Uuid(1_000 + u128::from(self.new_topics_at.unsigned_abs()));
         crate::consumer::tests_support::add_topic(&mut self.image, id, name, &[vec![1]]);
         let offset = Offset(self.new_topics_at);
         self.image.set_provenance(Provenance { offset, ..self.image.provenance() });

@@ -1,7 +1,7 @@
 //! Properties of an assignment, for random groups.
 
 use super::*;
-use base::SeededRng;
+use types::SeededRng;
 
 struct Member {
     id: String,

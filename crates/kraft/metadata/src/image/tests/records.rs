@@ -2,7 +2,6 @@
 
 use super::{image, level, partition, topic};
 use crate::{Changes, MetadataImage};
-use base::Uuid;
 use protocol::messages::abort_transaction_record::AbortTransactionRecord;
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;
 use protocol::messages::begin_transaction_record::BeginTransactionRecord;
@@ -30,6 +29,7 @@ use protocol::messages::user_scram_credential_record::UserScramCredentialRecord;
 use protocol::messages::zk_migration_state_record::ZkMigrationStateRecord;
 use protocol::metadata_record::MetadataRecord;
 use std::collections::BTreeSet;
+use types::Uuid;
 
 type Record = MetadataRecord<'static>;
 

@@ -9,10 +9,10 @@ mod scenarios;
 use super::super::{Input, Output, Quorum, RequestId, Settings, TestFault, Timing};
 use crate::message::{Request, Response};
 use crate::{ElectionState, EpochEnd, LogEpochs, SnapshotId, VoterSet};
-use base::{LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 use record::Batches;
 use record::control::Voter;
 use std::collections::{BTreeMap, BTreeSet};
+use types::{LeaderEpoch, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
 
 /// A batch of a node's log.
 #[derive(Clone, Debug, PartialEq, Eq)]

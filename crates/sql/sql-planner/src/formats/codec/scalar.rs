@@ -16,7 +16,7 @@ use crate::types::Type;
 use crate::value::Value;
 use jiff::civil::{Date, DateTime, date};
 use jiff::{SignedDuration, Span};
-use schemas::SchemaType;
+use schema_formats::SchemaType;
 use serde_json::{Value as Json, json};
 
 const EPOCH: Date = date(1970, 1, 1);

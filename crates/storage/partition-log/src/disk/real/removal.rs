@@ -50,7 +50,7 @@ fn give_back(file: &File) -> io::Result<()> {
 mod tests {
     use super::{STEP, open_large, remove_dir_all, remove_file};
     use std::os::unix::fs::MetadataExt;
-    use testing::Scratch;
+    use test_util::Scratch;
 
     #[test]
     fn a_large_file_is_gone_with_its_blocks_also_for_those_who_hold_it() {

@@ -2,7 +2,7 @@ use super::{PROBE_BYTES, RealDisk};
 use crate::{Disk, OpenMode};
 use rustix::fs::Advice;
 use std::os::fd::AsFd;
-use testing::Scratch;
+use test_util::Scratch;
 
 #[test]
 fn what_the_page_cache_let_go_is_noticed_and_brought_back() {
@@ -62,9 +62,9 @@ fn a_file_says_when_it_was_written_to() {
     let file = std::fs::File::create(&path).unwrap();
     let time = std::time::UNIX_EPOCH + std::time::Duration::from_millis(1_234_567);
     file.set_modified(time).unwrap();
-    assert_eq!(disk.modified(&path).unwrap(), base::Timestamp(1_234_567));
+    assert_eq!(disk.modified(&path).unwrap(), types::Timestamp(1_234_567));
     disk.open(&path, OpenMode::Write).unwrap().write_all_at(&[b"more"], 0).unwrap();
-    assert!(disk.modified(&path).unwrap() > base::Timestamp(1_234_567));
+    assert!(disk.modified(&path).unwrap() > types::Timestamp(1_234_567));
     disk.modified(&folder.join("none")).unwrap_err();
 }
 

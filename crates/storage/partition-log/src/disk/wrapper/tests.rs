@@ -3,11 +3,11 @@
 
 use super::{DiskFileWrapper, DiskWrapper};
 use crate::{Disk, DiskFile, DiskLock, Entry, FaultyMemDisk, OpenMode, Space};
-use base::Timestamp;
 use std::io;
 use std::os::fd::BorrowedFd;
 use std::path::Path;
 use std::sync::{Arc, Mutex};
+use types::Timestamp;
 
 type Calls = Arc<Mutex<Vec<&'static str>>>;
 

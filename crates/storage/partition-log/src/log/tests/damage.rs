@@ -5,10 +5,10 @@
 
 use super::{DIR, append, options};
 use crate::{Disk, FaultyMemDisk, Log, LogOptions, OpenMode, ReadError};
-use base::{Offset, Timestamp};
 use record::Batches;
 use std::path::Path;
 use std::sync::Arc;
+use types::{Offset, Timestamp};
 
 /// Records of the whole log.
 const RECORDS: i64 = 18;

@@ -4,9 +4,9 @@ use super::{
     Arc, DIR, Log, LogConfig, LogError, LogOptions, append, expect_prefix, new_log, options, read_all, reopen, sync,
 };
 use crate::{AppendError, Disk, FaultyMemDisk, ReadError};
-use base::{LeaderEpoch, Offset, Timestamp};
 use record::{Batches, ValidBatch};
 use std::path::Path;
+use types::{LeaderEpoch, Offset, Timestamp};
 
 #[test]
 fn r24_an_index_that_cannot_be_written_after_its_log_leaves_no_offset_twice() {
@@ -285,13 +285,13 @@ fn r22_a_topic_id_is_there_whole_or_not_at_all() {
         let mut log = new_log(&disk);
         disk.sync_dir(Path::new(DIR)).unwrap();
         disk.cut_power_after(seed % 6);
-        log.write_topic_id(base::Uuid(7)).unwrap();
+        log.write_topic_id(types::Uuid(7)).unwrap();
         append(&mut log, 1, 20);
         sync(&disk, &mut log);
         let Some(after) = disk.take_cut() else { continue };
         let (log, _) = reopen(&after, false, Offset::ZERO).unwrap();
         match log.read_topic_id().expect("no torn file") {
-            Some(id) => whole += u32::from(id == base::Uuid(7)),
+            Some(id) => whole += u32::from(id == types::Uuid(7)),
             None => none += 1,
         }
     }

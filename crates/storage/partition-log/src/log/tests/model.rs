@@ -6,11 +6,11 @@
 
 use super::DIR;
 use crate::{AppendError, Disk, FaultyMemDisk, Log, LogConfig, LogOptions, commit};
-use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use proptest::prelude::*;
 use record::{BatchBuilder, BatchOptions, Batches, Codec, Compression, NewRecord, ValidBatch};
 use std::path::Path;
 use std::sync::Arc;
+use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// A batch as the model knows it.
 #[derive(Clone, Debug, PartialEq)]

@@ -2,9 +2,9 @@
 
 use super::{DIR, new_log, reopen};
 use crate::{AppendError, Appended, Disk, FaultyMemDisk, Log, commit};
-use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::path::Path;
+use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 /// Appends a batch of two records.
 fn send(log: &mut Log, id: i64, epoch: i16, sequence: i32) -> Result<Appended, AppendError> {

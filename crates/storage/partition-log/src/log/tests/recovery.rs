@@ -2,12 +2,12 @@
 
 use super::{DIR, append, expect_prefix, new_log, options, read_all, reopen, sync};
 use crate::{Disk, FaultyMemDisk, Log, LogConfig, LogError, LogOptions, ProducerEntry, RecoveryWatch, TxnEntry};
-use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 use record::control::{ControlRecord, EndTxnMarker, end_txn_batch};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, AtomicU64, Ordering};
+use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, SeededRng, Timestamp};
 
 /// A log of one long segment.
 fn long_log(disk: &FaultyMemDisk) -> Log {

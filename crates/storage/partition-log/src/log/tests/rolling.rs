@@ -2,10 +2,10 @@
 
 use super::{DIR, new_log, options};
 use crate::{AppendError, Appended, Disk, FaultyMemDisk, Log, LogConfig, LogOptions};
-use base::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
 use std::path::Path;
 use std::sync::Arc;
+use types::{LeaderEpoch, Offset, ProducerEpoch, ProducerId, Timestamp};
 
 fn one(timestamp: i64, size: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());

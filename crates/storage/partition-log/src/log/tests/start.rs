@@ -3,10 +3,10 @@
 
 use super::{DIR, Log, LogOptions, append, batch, new_log, options, read_all, sync};
 use crate::{Disk, FaultyMemDisk, LogError};
-use base::{LeaderEpoch, Offset, Timestamp};
 use record::ValidBatch;
 use std::path::Path;
 use std::sync::Arc;
+use types::{LeaderEpoch, Offset, Timestamp};
 
 /// Where the checkpoint says that the log begins.
 const START: Offset = Offset(100);

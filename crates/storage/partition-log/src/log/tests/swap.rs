@@ -2,9 +2,9 @@
 
 use super::{DIR, Log, append, new_log, options, read_all, sync};
 use crate::{Disk, FaultyMemDisk, LogError, LogOptions, OpenMode};
-use base::Offset;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use types::Offset;
 
 /// How far Kafka was with its swap, in the order of its steps.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

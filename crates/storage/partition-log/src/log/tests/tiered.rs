@@ -2,9 +2,9 @@
 
 use super::{DIR, append, options, read_all, sync};
 use crate::{Disk, FaultyMemDisk, Log, LogConfig, LogOptions, ReadError, commit};
-use base::{LeaderEpoch, Offset, Timestamp};
 use std::path::Path;
 use std::sync::Arc;
+use types::{LeaderEpoch, Offset, Timestamp};
 
 /// Keeps nothing on the disk that it need not.
 fn tiered(log_start: Offset, clean: bool) -> LogOptions {

@@ -2,8 +2,8 @@
 
 use super::{append, new_log, options, sync};
 use crate::{Disk, FaultyMemDisk, LogConfig};
-use base::{LeaderEpoch, Offset, Timestamp};
 use record::{BatchBuilder, BatchOptions, Codec, Compression, NewRecord, ValidBatch};
+use types::{LeaderEpoch, Offset, Timestamp};
 
 /// Ten records of 400 bytes each, a millisecond apart.
 fn compressed(codec: Codec) -> Vec<u8> {

@@ -4,10 +4,10 @@
 use super::super::{PASSED_BY_FILE, WRITE_AHEAD_FILE, replay};
 use super::{append, batch, logs, options, round, values};
 use crate::{Disk, FaultyMemDisk, Log, LogError, OpenMode};
-use base::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 use record::ValidBatch;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
 const LOGS: usize = 4;
 /// Records of each log that are in its segment, and that are only in the write-ahead file.

@@ -11,12 +11,12 @@ use crate::{
     Disk, DiskFile, DiskFileWrapper, DiskWrapper, FaultyMemDisk, FlushTicket, Log, OpenMode, commit, flush_files,
     flush_names,
 };
-use base::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 use proptest::prelude::*;
 use record::ValidBatch;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use types::{LeaderEpoch, Offset, SeededRng, Timestamp, Uuid};
 
 const ROOT: &str = "/d";
 const LOGS: usize = 5;
@@ -169,7 +169,7 @@ impl Run {
             tickets.extend(known.log.as_mut().unwrap().ticket().unwrap());
         }
         // The log dir is busy from its fourth round on, and then few segments go to the write-ahead file too.
-        (0..4).for_each(|_| self.write_ahead.on_round(base::Monotonic::default()));
+        (0..4).for_each(|_| self.write_ahead.on_round(types::Monotonic::default()));
         let disk = self.faulty();
         commit(disk.as_ref(), Path::new(ROOT), Some(&self.write_ahead), &tickets).unwrap();
         for known in &mut self.logs {

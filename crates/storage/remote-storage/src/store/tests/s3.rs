@@ -4,7 +4,6 @@
 use super::{open, run, segment};
 use crate::settings::{Backend, Secret};
 use crate::{Fault, StoreSettings};
-use base::Offset;
 use hyper::body::Incoming;
 use hyper::server::conn::http1;
 use hyper::service::service_fn;
@@ -15,8 +14,9 @@ use s3s::auth::SimpleAuth;
 use s3s::service::{S3Service, S3ServiceBuilder};
 use s3s::{Body, HttpError};
 use std::sync::Arc;
-use testing::Scratch;
+use test_util::Scratch;
 use tokio::net::TcpListener;
+use types::Offset;
 
 const BUCKET: &str = "tiers";
 const SECRET: &str = "the secret of the test";

@@ -10,11 +10,11 @@
 use super::plan::{Plan, Target};
 use crate::broker::Broker;
 use crate::partitions::partition::Signal;
-use base::{NodeId, Offset};
 use parking_lot::Mutex;
 use replication::PartitionKey;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
+use types::{NodeId, Offset};
 
 /// So many sweeps pass a resting partition within `replica.lag.time.max.ms`, or half as many at least.
 const SWEEPS: u32 = 6;

@@ -4,11 +4,11 @@ use crate::broker::Broker;
 use crate::partitions::partition::{Isolation, Partition};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, Refusal};
 use metadata::BrokerRegistration;
 use protocol::messages::fetch_request::FetchRequest;
 use replication::{FetchKind, Follower, PartitionKey, PartitionRequest, SessionRequest, SessionTopic};
 use std::sync::Arc;
+use types::{BrokerEpoch, ErrorCode, LeaderEpoch, NodeId, Offset, Refusal};
 
 const READ_COMMITTED: i8 = 1;
 /// The replica id of consumers.
@@ -213,9 +213,9 @@ fn target(broker: &Broker, allowed: Result<(), Refusal>, key: PartitionKey, aske
 #[cfg(test)]
 mod tests {
     use super::Place;
-    use base::NodeId;
     use metadata::{Changes, MetadataImage};
     use protocol::messages::register_broker_record::{BrokerEndpoint, RegisterBrokerRecord};
+    use types::NodeId;
 
     #[test]
     fn a_consumer_is_not_sent_to_a_broker_that_lacks_its_listener() {

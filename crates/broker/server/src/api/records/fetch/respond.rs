@@ -8,9 +8,8 @@ use crate::partitions::partition::ReadOutcome;
 use crate::request::answer::FileRange;
 use crate::request::caller::Caller;
 use crate::tiers;
-use base::{ErrorCode, LeaderEpoch, NodeId, Refusal, Uuid};
-use disks::SegmentFile;
-use net::Outgoing;
+use log_dirs::SegmentFile;
+use network::Outgoing;
 use protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
     PartitionData,
@@ -20,6 +19,7 @@ use replication::{Fetched, SessionTopic};
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use types::{ErrorCode, LeaderEpoch, NodeId, Refusal, Uuid};
 
 /// Records of at most this many bytes are copied into the response: cheaper than a system call of their own.
 const COPY_MAX: usize = 8 * 1024;

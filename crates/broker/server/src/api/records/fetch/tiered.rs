@@ -8,9 +8,9 @@ use super::plan::Plan;
 use crate::broker::Broker;
 use crate::request::timers::Timers;
 use crate::tiers::{self, TieredRecords, Wanted, wait_max};
-use base::{ErrorCode, Monotonic, Refusal};
 use std::sync::Arc;
 use tokio::task::JoinHandle;
+use types::{ErrorCode, Monotonic, Refusal};
 
 type Reading = Result<JoinHandle<Result<TieredRecords, Refusal>>, Refusal>;
 

@@ -9,12 +9,12 @@ use crate::broker::Broker;
 use crate::partitions::partition::Partition;
 use crate::request::caller::Caller;
 use crate::request::schemas::Judge;
-use base::ErrorCode;
 use protocol::messages::produce_request::ProduceRequest;
 use protocol::wire::Records;
 use record::{BatchView, DECOMPRESSED_BATCH_BYTES_MAX, Rejection};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;
+use types::ErrorCode;
 
 /// More single errors than this say nothing new, and each costs memory.
 const RECORD_ERRORS_MAX: usize = 100;

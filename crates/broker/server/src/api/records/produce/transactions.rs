@@ -6,13 +6,13 @@ use crate::api::transactions::membership::{Joining, is_moving, join};
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use base::{ErrorCode, Refusal};
+use coordinator_core::Transaction;
+use partition_log::NewTransaction;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest};
 use protocol::wire::Records;
 use record::BatchHeader;
-use rsm::Transaction;
 use std::collections::BTreeMap;
-use storage::NewTransaction;
+use types::{ErrorCode, Refusal};
 
 /// From this version on the leader adds the partition for the client.
 const ADDS_SINCE: i16 = 12;

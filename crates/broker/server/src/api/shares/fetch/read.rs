@@ -5,15 +5,15 @@ use super::{Plan, Target};
 use crate::broker::Broker;
 use crate::partitions::partition::{ReadOutcome, ReadRequest};
 use crate::shares::Held;
-use base::{ErrorCode, LeaderEpoch, Offset, Refusal};
+use partition_log::{Slice, TxnEntry};
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView};
-use share::partition::{Acquired, Keyed, LogBatch, Wish};
-use share::sessions::Place;
+use remote_storage::Records;
+use share_coordinator::partition::{Acquired, Keyed, LogBatch, Wish};
+use share_coordinator::sessions::Place;
 use std::cell::Cell;
 use std::hash::{DefaultHasher, Hasher};
 use std::sync::Arc;
-use storage::{Slice, TxnEntry};
-use stores::Records;
+use types::{ErrorCode, LeaderEpoch, Offset, Refusal};
 
 /// Bytes that are read at once to look at the batches in them.
 const LOOK_BYTES: usize = 4 * 1024;

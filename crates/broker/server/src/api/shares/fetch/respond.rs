@@ -8,17 +8,17 @@ use crate::broker::Broker;
 use crate::request::answer::FileRange;
 use crate::request::caller::Caller;
 use crate::tiers;
-use base::{ErrorCode, Refusal};
-use disks::SegmentFile;
-use net::Outgoing;
+use log_dirs::SegmentFile;
+use network::Outgoing;
 use protocol::messages::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchResponse, ShareFetchableTopicResponse,
 };
 use protocol::wire::Records;
-use share::sessions::Place;
+use share_coordinator::sessions::Place;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
 use std::sync::Arc;
+use types::{ErrorCode, Refusal};
 
 /// Records of at most this many bytes are copied into the response: cheaper than a system call of their own.
 const COPY_MAX: usize = 8 * 1024;

@@ -4,9 +4,9 @@ use super::Plan;
 use crate::broker::Broker;
 use crate::request::caller::Caller;
 use crate::tiers::{self, TieredRecords, Wanted, wait_max};
-use base::{ErrorCode, Offset, Refusal};
-use share::sessions::Place;
+use share_coordinator::sessions::Place;
 use std::sync::Arc;
+use types::{ErrorCode, Offset, Refusal};
 
 /// Bytes that are brought at once; one batch comes whole, however large.
 const BYTES_MAX: usize = 1 << 20;

@@ -2,9 +2,9 @@
 
 use super::*;
 use crate::partitions::partition::{Isolation, ReadOutcome, ReadRequest};
-use base::{BrokerEpoch, Clock, Refusal};
 use replication::Follower;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use types::{BrokerEpoch, Clock, Refusal};
 
 /// A leader with one follower in sync.
 struct Pair {

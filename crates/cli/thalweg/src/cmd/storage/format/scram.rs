@@ -1,10 +1,10 @@
 //! `--add-scram`: users that can log in to a cluster that has just begun, in the words of `kafka-storage`.
 
+use auth::{ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, ScramCredential, ScramHash};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use net::random_text;
+use network::random_text;
 use protocol::metadata_record::MetadataRecord;
-use security::{ITERATIONS_MAX, ITERATIONS_MIN, Mechanism, ScramCredential, ScramHash};
 use std::num::NonZeroU32;
 
 /// A user with its credential.
@@ -17,7 +17,7 @@ pub(crate) struct NewUser {
 
 impl NewUser {
     pub(super) fn record(&self) -> (MetadataRecord<'static>, i16) {
-        quorum::scram_record(&self.name, self.hash, self.credential.clone())
+        raft_runtime::scram_record(&self.name, self.hash, self.credential.clone())
     }
 }
 

@@ -1,7 +1,7 @@
 use super::*;
 use protocol::metadata_record::MetadataRecord;
 use raft::SnapshotReader;
-use testing::Scratch;
+use test_util::Scratch;
 
 /// Writes the configuration of a node with the log dirs `a` and `b` into `folder`.
 fn properties(folder: &Path, extra: &str) -> PathBuf {

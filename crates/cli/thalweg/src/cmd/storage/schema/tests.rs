@@ -1,5 +1,4 @@
 use super::*;
-use base::Uuid;
 use protocol::messages::consumer_protocol_subscription::ConsumerProtocolSubscription;
 use protocol::messages::group_metadata_value::{GroupMetadataValue, MemberMetadata};
 use protocol::messages::offset_commit_key::OffsetCommitKey;
@@ -8,6 +7,7 @@ use protocol::messages::partition_record::PartitionRecord;
 use protocol::metadata_record::MetadataRecord;
 use protocol::wire::{Encode, Writer};
 use record::control::{ControlRecord, EndTxnMarker, LeaderChange, LeaderVoter, Voter, VoterEndpoint, Voters};
+use types::Uuid;
 
 /// A message after the number that a coordinator's records begin with.
 fn after(number: i16, version: i16, message: &impl Encode) -> Vec<u8> {
@@ -108,7 +108,7 @@ fn control_records_are_decoded() {
     let shown = |record: &ControlRecord| schemas.control_record(record.control_type(), &record.encode_value());
     let marker = ControlRecord::Commit(EndTxnMarker { coordinator_epoch: 6 });
     assert_eq!(shown(&marker), Ok(json!({"type": "COMMIT", "version": 0, "data": {"coordinatorEpoch": 6}})));
-    let node = base::NodeId(1);
+    let node = types::NodeId(1);
     let voter = LeaderVoter { node, directory_id: Uuid::ZERO };
     let change = LeaderChange { version: 0, leader: node, voters: vec![voter], granting: vec![] };
     let change = shown(&ControlRecord::LeaderChange(change)).expect("decodes");

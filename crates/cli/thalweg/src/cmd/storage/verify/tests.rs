@@ -1,7 +1,7 @@
 use super::*;
-use base::{Offset, Timestamp};
 use record::{BatchBuilder, BatchOptions, NewRecord};
-use testing::Scratch;
+use test_util::Scratch;
+use types::{Offset, Timestamp};
 
 fn batch(base_offset: i64, records: usize) -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions { base_offset: Offset(base_offset), ..BatchOptions::default() });

@@ -2,8 +2,8 @@
 
 use super::{Entry, Quorum, Simulation};
 use crate::message::{Response, VoterOutcome};
-use base::{NodeId, Offset, Uuid};
 use std::collections::BTreeMap;
+use types::{NodeId, Offset, Uuid};
 
 /// Facts that later steps may not contradict.
 #[derive(Default)]

@@ -4,9 +4,9 @@ use super::{Entry, Event, MILLISECOND, Simulation};
 use crate::message::{Request, VoterChange};
 use crate::quorum::{Input, Quorum, RequestId};
 use crate::{ElectionState, VoterHistory, VoterSet};
-use base::{LeaderEpoch, NodeId, Offset, Uuid};
 use record::BatchView;
 use record::control::{ControlType, Voter, VoterEndpoint};
+use types::{LeaderEpoch, NodeId, Offset, Uuid};
 
 /// Asks for changes of the voters, and is no node.
 pub(super) const OPERATOR: i32 = 0;

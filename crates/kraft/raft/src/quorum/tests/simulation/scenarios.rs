@@ -3,8 +3,8 @@
 
 use super::{CALM, Chaos, STORM, Simulation, TestFault, members};
 use crate::message::VoterOutcome;
-use base::NodeId;
 use std::panic::{AssertUnwindSafe, catch_unwind};
+use types::NodeId;
 
 /// Returns how many snapshots were copied.
 fn storm(seed: u64, fault: Option<TestFault>) -> usize {
