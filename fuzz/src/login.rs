@@ -129,7 +129,8 @@ pub fn http(data: &[u8]) {
         let head = schema_formats::rest::Request { method: &request.method, path, query, accept, ..Default::default() };
         drop((request.cookie("session"), request.base("localhost"), Needed::for_path(&State::default(), &head)));
         match (request.credentials(), request.body().await) {
-            (Err(response), _) | (_, Err(response)) => response,
+            (Err(response), _) => response,
+            (_, Err(rejected)) => rejected.into(),
             (Ok(_), Ok(_)) => Response::text(401, "unknown user"),
         }
     };

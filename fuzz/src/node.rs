@@ -86,7 +86,7 @@ pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Envi
         tiers: None,
         write_ahead_bytes: partition_log::AREA_BYTES,
         seed: 7,
-        left_out: Default::default(),
+        disabled_checks: Default::default(),
         release_memory: |_| {},
     }
 }

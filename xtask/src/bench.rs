@@ -7,8 +7,8 @@ use crate::steps::Steps;
 use crate::suite::{self, FAST_PROFILE, PROFILE, built};
 use std::path::Path;
 
-/// The profile that a user gets.
-const RELEASE: &str = "release";
+/// The profile of the packages that users install.
+const RELEASE: &str = "dist";
 
 /// Builds, then hands the arguments to `bench`.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
@@ -20,7 +20,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     } else {
         process::run(root, &["cargo", "build", "--profile", FAST_PROFILE, "--package", "bench"])?;
         if measures {
-            process::run(root, &["cargo", "build", "--profile", RELEASE, "--package", "thalweg"])?;
+            process::run(root, &["cargo", "build", "--profile", RELEASE])?;
         }
         command(root, FAST_PROFILE, RELEASE)
     };

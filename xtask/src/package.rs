@@ -1,5 +1,5 @@
-//! `cargo xtask package [--try] [ARCHITECTURE..]`: what users install, in `target/package`: the program as a static
-//! binary, a Debian package and a container image, with their sizes and checksums. Architectures go by Debian's names;
+//! `cargo xtask package [--try] [ARCHITECTURE..]`: what users install, in `target/package`: the executables as static
+//! binaries in an archive, a Debian package and a container image, with their sizes and checksums. Architectures go by Debian's names;
 //! the default is all of them.
 //!
 //! Binaries are linked with musl, so that one file runs on every Linux. Zig compiles the few parts in C and links for
@@ -21,10 +21,14 @@ const BUILDER: &str = "target/tools/builder";
 const ARCHITECTURES: [(&str, &str); 2] =
     [("amd64", "x86_64-unknown-linux-musl"), ("arm64", "aarch64-unknown-linux-musl")];
 
-/// A program that is built.
+/// The executables that every package contains.
+const EXECUTABLES: [&str; 2] = ["thalweg", "thalweg-sql"];
+
+/// The executables for one architecture.
 struct Built {
     architecture: &'static str,
-    program: PathBuf,
+    /// The directory that contains them.
+    dir: PathBuf,
 }
 
 /// Version and time, which all archives hold.
@@ -51,9 +55,15 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     };
     let mut all = Vec::new();
     for (architecture, target) in ARCHITECTURES.into_iter().filter(|(name, _)| is_wanted(name)) {
-        let program = out.join(format!("thalweg-{}-linux-{architecture}", release.version));
-        std::fs::copy(compile(root, target)?, &program).map_err(on(&program))?;
-        let built = Built { architecture, program };
+        let built = Built { architecture, dir: out.join(format!("bin-{architecture}")) };
+        let compiled = compile(root, target)?;
+        std::fs::create_dir_all(&built.dir).map_err(on(&built.dir))?;
+        for name in EXECUTABLES {
+            std::fs::copy(compiled.join(name), built.dir.join(name)).map_err(on(&built.dir))?;
+        }
+        let archive = out.join(format!("thalweg-{}-linux-{architecture}.tar", release.version));
+        tar(root, &built.dir, &archive, &release, "0")?;
+        process::run(root, &["gzip", "--no-name", &archive.display().to_string()])?;
         debian::make(root, &out, &release, &built)?;
         all.push(built);
     }
@@ -62,13 +72,13 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     if tries.is_empty() { Ok(()) } else { fresh::run(root, &out, &release) }
 }
 
-/// Compiles the program as it is released; returns where it is.
+/// Compiles the executables for a package, and returns their directory.
 fn compile(root: &Path, target: &str) -> Result<PathBuf, String> {
     let installed = process::output(root, &["rustup", "target", "list", "--installed"])?;
     if !installed.lines().any(|known| known == target) {
         process::run(root, &["rustup", "target", "add", target])?;
     }
-    let build = ["cargo", "zigbuild", "--release", "--locked", "--package", "thalweg", "--target", target];
+    let build = ["cargo", "zigbuild", "--profile", "dist", "--locked", "--target", target];
     if process::works(root, &["cargo", "zigbuild", "--version"]) {
         process::run(root, &build)?;
     } else {
@@ -76,7 +86,7 @@ fn compile(root: &Path, target: &str) -> Result<PathBuf, String> {
         process::run_with(root, &build, &[("PATH", &path)])?;
     }
     let folder = std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| root.join("target"), PathBuf::from);
-    Ok(folder.join(target).join("release/thalweg"))
+    Ok(folder.join(target).join("dist"))
 }
 
 /// Fetches the compiler and linker unless they are there; returns a search path that begins with them.

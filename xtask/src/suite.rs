@@ -10,14 +10,25 @@ use std::path::{Path, PathBuf};
 const PROPERTIES_BEGIN_AT: &str = "PROPTEST_RNG_SEED=44";
 
 /// Optimised where the node and the simulator spend their time.
-pub(crate) const PROFILE: &str = "driven";
+pub(crate) const PROFILE: &str = "testing";
 /// Optimised for speed throughout: for long runs of the simulator, and for loads that are timed.
-pub(crate) const FAST_PROFILE: &str = "release-lite";
+pub(crate) const FAST_PROFILE: &str = "release";
 
 /// The node and all that drives it. Every optimised build names the same packages, because features depend on what is
 /// built together: with others, most crates would be compiled again.
-const PACKAGES: [&str; 8] =
-    ["--package", "thalweg", "--package", "conformance", "--package", "crash", "--package", "bench"];
+const PACKAGES: [&str; 7] = [
+    "--package=thalweg",
+    "--package=thalweg-sql",
+    "--package=thalweg-simulator",
+    "--package=fuzz",
+    "--package=conformance",
+    "--package=crash",
+    "--package=bench",
+];
+
+/// The executables of those packages that the tests with real clients need.
+const EXECUTABLES: [&str; 5] =
+    ["--bin=thalweg", "--bin=thalweg-sql", "--bin=conformance", "--bin=crash", "--bin=bench"];
 
 /// This scenario runs one of the crates' own tests, so it comes after them. Any earlier, it would spend its deadline
 /// waiting for the compiler.
@@ -49,7 +60,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
 
 /// Builds the node and the programs that drive it.
 pub(crate) fn build(steps: &Steps<'_>) -> Result<(), String> {
-    steps.run("build", &[&["cargo", "build", "--profile", PROFILE], &PACKAGES[..]].concat())
+    steps.run("build", &[&["cargo", "build", "--profile", PROFILE], &PACKAGES[..], &EXECUTABLES[..]].concat())
 }
 
 /// Builds the node and runs every test, on two sides that take about equally long. One has `checks` and the crates'
@@ -90,7 +101,7 @@ fn workspace(steps: &Steps<'_>) {
 /// The tests of `sim` and `fuzz`, which would run for minutes unless they are optimised: `files` is one of their
 /// files or `*`, and `names` are parts of the names of tests. They have no deadlines, so they get a low priority.
 fn optimised(steps: &Steps<'_>, step: &str, files: &str, names: &[&str]) {
-    let chosen = ["--profile", PROFILE, "--package", "thalweg-simulator", "--package", "fuzz", "--test", files];
+    let chosen = ["--profile", PROFILE, "--test", files];
     cargo_test(steps, step, &[&["nice", "-n", "10", "cargo", "test"], &chosen[..], &PACKAGES].concat(), names);
 }
 

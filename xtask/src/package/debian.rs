@@ -1,6 +1,6 @@
 //! The Debian package: the program, its unit, its configuration, the guide.
 
-use super::{Built, Release, on};
+use super::{Built, EXECUTABLES, Release, on};
 use crate::process;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
@@ -23,7 +23,9 @@ const GUIDE: (&str, &str) = ("docs/book", "usr/share/doc/thalweg/guide");
 
 pub(super) fn make(root: &Path, out: &Path, release: &Release, built: &Built) -> Result<(), String> {
     let tree = out.join(format!("debian-{}", built.architecture));
-    put(&built.program, &tree.join("usr/bin/thalweg"), PROGRAM)?;
+    for name in EXECUTABLES {
+        put(&built.dir.join(name), &tree.join("usr/bin").join(name), PROGRAM)?;
+    }
     for (from, to, mode) in FILES {
         put(&root.join(from), &tree.join(to), mode)?;
     }

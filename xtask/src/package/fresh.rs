@@ -53,7 +53,9 @@ pub(super) fn run(root: &Path, out: &Path, release: &Release) -> Result<(), Stri
     debian(root, &home, &machine)?;
     let files = machine.join("root");
     let next = format!("{}+next", release.version);
-    for name in [format!("thalweg_{}_amd64.deb", release.version), format!("thalweg-{}-linux-amd64", release.version)] {
+    for name in
+        [format!("thalweg_{}_amd64.deb", release.version), format!("thalweg-{}-linux-amd64.tar.gz", release.version)]
+    {
         std::fs::copy(out.join(&name), files.join(&name)).map_err(on(&out.join(&name)))?;
     }
     newer(root, &home, &files, &release.version, &next)?;

@@ -1,7 +1,7 @@
 //! The container image, as an OCI image layout in one archive: `podman load`, `docker load` and `skopeo copy
 //! oci-archive:` read it. No container engine is needed to make it; what the Dockerfile says is read from there.
 
-use super::{Built, Release, on, sha256, tar};
+use super::{Built, EXECUTABLES, Release, on, sha256, tar};
 use crate::process;
 use serde_json::{Map, Value, json};
 use std::collections::BTreeSet;
@@ -21,11 +21,12 @@ pub(super) fn make(root: &Path, out: &Path, release: &Release, all: &[Built]) ->
     let mut manifests = Vec::new();
     for built in all {
         let tree = out.join("image").join(built.architecture);
-        let (program, data) = (tree.join("usr/bin/thalweg"), tree.join(DATA));
-        for folder in [tree.join("usr/bin"), data] {
+        for folder in [tree.join("usr/bin"), tree.join(DATA)] {
             std::fs::create_dir_all(&folder).map_err(on(&folder))?;
         }
-        std::fs::copy(&built.program, &program).map_err(on(&program))?;
+        for name in EXECUTABLES {
+            std::fs::copy(built.dir.join(name), tree.join("usr/bin").join(name)).map_err(on(&tree))?;
+        }
         let layer = layout.layer(&tree, &config, release)?;
         manifests.push(layout.manifest(built, &config, &layer, release)?);
     }

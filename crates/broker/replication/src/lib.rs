@@ -10,4 +10,4 @@ pub use fetch_sessions::{
     FetchKind, FetchSessions, Fetched, PartitionKey, PartitionRequest, SessionRequest, SessionTopic,
 };
 pub use gathering::Gathering;
-pub use replica::{Decision, Follower, Isolation, IsrWish, LeftOut, Replica};
+pub use replica::{Decision, DisabledSafetyChecks, Follower, Isolation, IsrWish, Replica};

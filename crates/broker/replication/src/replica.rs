@@ -58,13 +58,13 @@ pub struct IsrWish {
 
 /// Rules that a replica leaves out: none, but in negative controls.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct LeftOut {
+pub struct DisabledSafetyChecks {
     /// Replicas that may just have been admitted count (R08).
-    pub wished_count: bool,
+    pub skip_pending_isr_members: types::NegativeControl,
     /// A follower joins only with all that is committed, and all from before the leader's epoch (R07).
-    pub join_complete: bool,
+    pub skip_catch_up_before_join: types::NegativeControl,
     /// Only durable records count under fsync (R12).
-    pub durable_only: bool,
+    pub skip_durability_of_high_watermark: types::NegativeControl,
 }
 
 /// A leader's knowledge of a follower.
@@ -101,8 +101,10 @@ struct Others {
 
 impl Others {
     /// The ISR, and those that the controller may just have admitted to it (R08).
-    fn maximal_isr(&self, left_out: LeftOut) -> impl Iterator<Item = &NodeId> {
-        self.isr.iter().chain(self.wished.iter().flatten().filter(move |_| !left_out.wished_count))
+    fn maximal_isr(&self, disabled_checks: DisabledSafetyChecks) -> impl Iterator<Item = &NodeId> {
+        self.isr
+            .iter()
+            .chain(self.wished.iter().flatten().filter(move |_| !disabled_checks.skip_pending_isr_members.is_active()))
     }
 }
 
@@ -116,7 +118,7 @@ pub struct Replica {
     /// `min.insync.replicas`: with fewer in sync nothing more is committed, where there are as many replicas.
     isr_min: u32,
     fsync: bool,
-    left_out: LeftOut,
+    disabled_checks: DisabledSafetyChecks,
     log_end: Offset,
     durable_end: Offset,
     high_watermark: Offset,
@@ -138,7 +140,7 @@ impl Replica {
             partition_epoch: -1,
             isr_min: 1,
             fsync,
-            left_out: LeftOut::default(),
+            disabled_checks: DisabledSafetyChecks::default(),
             log_end,
             durable_end: log_end,
             high_watermark: high_watermark.min(log_end),
@@ -149,8 +151,8 @@ impl Replica {
 
     /// The same, without some of its rules.
     #[must_use]
-    pub fn without(self, left_out: LeftOut) -> Self {
-        Self { left_out, ..self }
+    pub fn without(self, disabled_checks: DisabledSafetyChecks) -> Self {
+        Self { disabled_checks, ..self }
     }
 
     /// Takes over a decision of the controller; false when a newer one is known. The high watermark may have moved.
@@ -302,7 +304,7 @@ impl Replica {
     #[must_use]
     pub fn maximal_isr(&self) -> Vec<NodeId> {
         let others = self.others.iter().filter(|_| self.leads() && self.in_sync() >= self.least_in_sync());
-        others.flat_map(|others| others.maximal_isr(self.left_out)).copied().collect()
+        others.flat_map(|others| others.maximal_isr(self.disabled_checks)).copied().collect()
     }
 
     fn least_in_sync(&self) -> usize {
@@ -384,7 +386,7 @@ impl Replica {
     #[must_use]
     pub fn low_watermark(&self, own_start: Offset) -> Option<Offset> {
         let Some(others) = &self.others else { return Some(own_start) };
-        let counts = |progress: &&Progress| others.maximal_isr(self.left_out).any(|node| *node == progress.node);
+        let counts = |progress: &&Progress| others.maximal_isr(self.disabled_checks).any(|node| *node == progress.node);
         let starts = others.progress.iter().filter(counts).map(|progress| progress.log_start);
         (self.in_sync() >= self.least_in_sync()).then(|| starts.fold(own_start, Offset::min))
     }
@@ -417,7 +419,8 @@ impl Replica {
     /// Only followers come that have fetched lately and whose broker `serves`. The controller refuses a wish as a
     /// whole, so one dead follower that had everything would keep all others out.
     pub fn wish(&mut self, now: Monotonic, lag_max_ms: i64, serves: impl Fn(Follower) -> bool) -> Option<IsrWish> {
-        let (committed, left_out, node) = (self.high_watermark.max(self.epoch_start), self.left_out, self.node);
+        let (committed, disabled_checks, node) =
+            (self.high_watermark.max(self.epoch_start), self.disabled_checks, self.node);
         let leads = self.leads();
         let others = self.others.as_mut().filter(|others| leads && others.wished.is_none())?;
         let follower = |progress: &&Progress| Follower { node: progress.node, broker_epoch: progress.broker_epoch };
@@ -427,7 +430,9 @@ impl Replica {
             }
             let is_complete = progress.end >= committed && progress.log_start >= others.log_start;
             let has_fetched = progress.broker_epoch.0 >= 0 && progress.asked.1.plus_millis(lag_max_ms) > now;
-            has_fetched && (is_complete || left_out.join_complete) && serves(follower(progress))
+            has_fetched
+                && (is_complete || disabled_checks.skip_catch_up_before_join.is_active())
+                && serves(follower(progress))
         };
         let wanted: Vec<&Progress> = others.progress.iter().filter(is_wanted).collect();
         let mut isr: Vec<NodeId> = wanted.iter().map(|progress| progress.node).collect();
@@ -489,7 +494,11 @@ impl Replica {
 
     /// The end of what this replica has, as others may count on it.
     fn own_end(&self) -> Offset {
-        if self.fsync && !self.left_out.durable_only { self.durable_end } else { self.log_end }
+        if self.fsync && !self.disabled_checks.skip_durability_of_high_watermark.is_active() {
+            self.durable_end
+        } else {
+            self.log_end
+        }
     }
 
     fn advance(&mut self) -> bool {
@@ -498,7 +507,7 @@ impl Replica {
         }
         let mut end = self.own_end();
         if let Some(others) = &self.others {
-            for node in others.maximal_isr(self.left_out).filter(|node| **node != self.node) {
+            for node in others.maximal_isr(self.disabled_checks).filter(|node| **node != self.node) {
                 let known = others.progress.iter().find(|progress| progress.node == *node);
                 end = end.min(known.map_or(Offset::ZERO, |progress| progress.end));
             }

@@ -13,7 +13,7 @@ use auth::{
 };
 use config::{Listener, NodeConfig, SecurityProtocol};
 use metadata::MetadataImage;
-use network::{ClientSecurity, Peer, TlsServer, TlsSettings, UserLogin, random_text};
+use network::{ClientSecurity, Peer, TlsServer, TlsSettings, random_text};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -328,21 +328,6 @@ fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Us
 /// The config that is wrong or missing.
 pub(crate) fn of_own_clients(config: &NodeConfig) -> Result<Option<Arc<ClientSecurity>>, String> {
     to_others(config, (config.inter_broker_listener().to_owned(), "sasl.mechanism.inter.broker.protocol"))
-}
-
-/// How clients in this process log in to a listener for their users: one way for each mechanism.
-pub(crate) fn of_users(config: &Arc<NodeConfig>, listener: &Listener) -> Vec<UserLogin> {
-    let words = config.listener_value(&listener.name, "sasl.enabled.mechanisms").unwrap_or_default();
-    let mechanisms = config::words(words).filter_map(|word| Mechanism::parse(word).ok());
-    let login = |mechanism: Mechanism| {
-        let (config, name, protocol) = (Arc::clone(config), listener.name.clone(), listener.protocol);
-        let value = move |of: &str| match of {
-            "security.protocol" => Some(protocol.name().to_owned()),
-            of => config.listener_value(&name, of).map(str::to_owned),
-        };
-        UserLogin::new(mechanism, Arc::new(value))
-    };
-    mechanisms.map(login).collect()
 }
 
 /// How this node protects its connections to a listener of others.

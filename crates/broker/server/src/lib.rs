@@ -19,13 +19,11 @@ mod shares;
 mod tiers;
 
 pub use api::served_apis;
-pub use node::priority::give_way;
 pub use node::{
-    Environment, ForUsers, InTurn, Lanes, LeftOut, Network, Node, NodeUsers, StartError, SteppedConnection,
+    DisabledSafetyChecks, Environment, InTurn, Lanes, Network, Node, ServiceHost, StartError, SteppedConnection,
     SteppedNode, TiersOutside, Workers,
 };
 pub use partitions::PartitionView;
-pub use request::audit::Decision;
 pub use request::schemas::{Judge, RecordSchemas};
 
 /// How often the calling thread has taken the lock of a partition. Counted in debug builds only, for tests.

@@ -11,42 +11,37 @@ mod heartbeat;
 mod interval;
 mod lifecycle;
 mod metrics_http;
-mod observation;
 mod on_demand;
 mod pending_listeners;
 pub(crate) mod priority;
 mod scrape;
+mod services;
 mod state;
 mod stepped;
 mod threads;
-mod users;
 mod watches;
 
-use crate::authentication::of_users;
 use crate::broker::Broker;
 use crate::node::lifecycle::HEARTBEAT_VERSION;
 use crate::node::metrics_http::Observed;
-use crate::request::audit::Decision;
 use crate::request::living;
 use crate::request::schemas::RecordSchemas;
-use auth::Mechanism;
 use build::{Built, build};
-use config::{NodeConfig, SecurityProtocol};
+use config::NodeConfig;
 use flush::flush_logs;
 use log_dirs::LogDirHandle;
 use log_dirs::RecoveryProgress;
-use network::{ClientSecurity, ShutdownTrigger, TlsServer, UserLogin};
-use observation::Observation;
+use network::{ClientSecurity, ShutdownTrigger};
 use on_demand::OnDemand;
 use parking_lot::{Condvar, Mutex};
 use partition_log::{CleanShutdown, LogError, checkpoint_name};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use std::net::SocketAddr;
-use std::path::PathBuf;
+use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::sync::{Arc, OnceLock};
 use std::thread::JoinHandle;
 use std::time::Duration;
+use telemetry::ServiceStatus;
 use threads::SHORT_TICK;
 use tokio::sync::oneshot;
 use types::{NodeId, Refusal};
@@ -54,10 +49,10 @@ use types::{NodeId, Refusal};
 pub(crate) use flush::checkpoint;
 
 pub(crate) use build::sync_round;
-pub use environment::{Environment, InTurn, Lanes, LeftOut, Network, TiersOutside, Workers};
+pub use environment::{DisabledSafetyChecks, Environment, InTurn, Lanes, Network, TiersOutside, Workers};
 pub(crate) use lifecycle::stage;
+pub use services::ServiceHost;
 pub use stepped::{SteppedConnection, SteppedNode};
-pub use users::NodeUsers;
 
 /// How long a stopping node lets replies in flight finish.
 const GRACE: Duration = Duration::from_secs(5);
@@ -102,27 +97,12 @@ impl From<partition_log::DiskError> for StartError {
     }
 }
 
-/// The ways in for users of other services in a node's process, and the protection of these services.
-pub struct ForUsers {
-    /// The address of a listener that asks nobody.
-    pub open: Option<String>,
-    /// The address of one where users log in, and the ways to do so.
-    pub logins: Option<(String, Vec<UserLogin>)>,
-    /// The claim that names the user of a token: `sasl.oauthbearer.sub.claim.name`.
-    pub subject_claim: String,
-    /// Whether users have rights of their own; else everybody may do everything.
-    pub are_judged: bool,
-    /// TLS as that listener has it, or another one. It follows files and configs that are replaced.
-    pub tls: Option<Arc<TlsServer>>,
-    /// Others may reach ports where nobody logs in: `thalweg.insecure.listeners`.
-    pub may_be_insecure: bool,
-}
-
 /// A running node.
 pub struct Node {
     broker: Arc<Broker>,
     bound: Vec<(String, SocketAddr)>,
-    observation: Option<Observation>,
+    observed: Arc<Observed>,
+    observation: Option<http_server::Service>,
     trigger: Option<ShutdownTrigger>,
     loops: Vec<JoinHandle<()>>,
     committers: Vec<JoinHandle<()>>,
@@ -152,13 +132,14 @@ impl Node {
     pub fn start(config: NodeConfig, environment: Environment) -> Result<Node, StartError> {
         let started = environment.clock.monotonic();
         let progress = Arc::new(RecoveryProgress::new(Arc::clone(&environment.clock), Arc::default()));
-        let observed = Arc::new(Observed { progress: Arc::clone(&progress), broker: OnceLock::new() });
-        let observation = Observation::start(&config.metrics_listen, Arc::clone(&observed))?;
+        let observed = Arc::new(Observed::new(Arc::clone(&progress)));
+        let observation = metrics_http::start(&config.metrics_listen, Arc::clone(&observed))?;
         let Built { broker, addresses, sockets, registration, is_cluster } = build(config, &environment, &progress)?;
         observed.broker.get_or_init(|| Arc::clone(&broker));
         let mut node = Node {
             broker,
             bound: addresses.into_iter().map(|(listener, address)| (listener.name, address)).collect(),
+            observed,
             observation,
             trigger: None,
             loops: Vec::new(),
@@ -218,60 +199,19 @@ impl Node {
     /// The config that keeps the node from logging in to itself.
     pub fn for_own_clients(&self) -> Result<(String, Option<Arc<ClientSecurity>>), StartError> {
         let security = crate::authentication::of_own_clients(&self.broker.config);
-        let address = self.address_of(&self.broker.inter_broker_listener);
+        let address = self.service_host().address_of(&self.broker.inter_broker_listener);
         Ok((address, security.map_err(StartError::Configuration)?))
     }
 
-    /// Where a listener is reached from here, under the name that its certificate is for.
-    fn address_of(&self, listener: &str) -> String {
-        let found = self.bound.iter().find(|(name, _)| name == listener);
-        let port = found.map_or_else(|| self.bound().port(), |(_, address)| address.port());
-        let advertised = self.broker.config.listener(listener).map(|listener| listener.advertised.host.as_str());
-        let host = advertised.filter(|host| !host.is_empty()).unwrap_or("localhost");
-        format!("{host}:{port}")
+    /// Returns the handle that the supervisor of this node's services needs.
+    #[must_use]
+    pub fn service_host(&self) -> ServiceHost {
+        ServiceHost { broker: Arc::clone(&self.broker), bound: self.bound.clone() }
     }
 
-    /// The ways in for users of other services in this process.
-    #[must_use]
-    pub fn for_users(&self) -> ForUsers {
-        let config = &self.broker.config;
-        let clients = || config.listeners.iter().filter(|listener| !listener.is_controller);
-        let open = clients().find(|listener| listener.protocol == SecurityProtocol::Plaintext);
-        let with_login: Vec<(&config::Listener, Vec<UserLogin>)> = clients()
-            .filter(|listener| listener.protocol.has_sasl())
-            .map(|listener| (listener, of_users(config, listener)))
-            .collect();
-        // People have passwords, and programs have either.
-        let takes_passwords =
-            |login: &&(&config::Listener, Vec<UserLogin>)| login.1.iter().any(UserLogin::is_by_password);
-        let login = with_login.iter().find(takes_passwords).or(with_login.first());
-        let tls = |listener: &config::Listener| self.broker.authentication.tls(&listener.name);
-        let claim = login.and_then(|(listener, _)| {
-            config.mechanism_value(&listener.name, Mechanism::OauthBearer.name(), "sasl.oauthbearer.sub.claim.name")
-        });
-        ForUsers {
-            open: open.map(|listener| self.address_of(&listener.name)),
-            logins: login.map(|(listener, ways)| (self.address_of(&listener.name), ways.clone())),
-            subject_claim: claim.filter(|claim| !claim.is_empty()).unwrap_or("sub").to_owned(),
-            are_judged: config.has_authorizer,
-            tls: login.and_then(|(listener, _)| tls(listener)).or_else(|| clients().find_map(tls)),
-            may_be_insecure: config
-                .value("thalweg.insecure.listeners")
-                .is_some_and(|set| set.eq_ignore_ascii_case("true")),
-        }
-    }
-
-    /// The file of the audit log, where there is one.
-    #[must_use]
-    pub fn audit_log(&self) -> Option<PathBuf> {
-        self.broker.config.value("thalweg.audit.log").filter(|path| !path.is_empty()).map(PathBuf::from)
-    }
-
-    /// Tells the audit log of what another service of this process has decided.
-    #[must_use]
-    pub fn auditor(&self) -> Arc<dyn Fn(&Decision<'_>) + Send + Sync> {
-        let rights = Arc::clone(&self.broker.rights);
-        Arc::new(move |decision| rights.audit.tell_of(decision))
+    /// Adds a service process to this node's health report and metrics.
+    pub fn report_service(&self, status: Box<dyn Fn() -> ServiceStatus + Send + Sync>) {
+        self.observed.services.lock().push(status);
     }
 
     /// Says who knows the schemas of records. Until then nothing is written to topics that ask for them. Only the
@@ -283,7 +223,7 @@ impl Node {
     /// The address of the observation listener, if it is on.
     #[must_use]
     pub fn metrics_bound(&self) -> Option<SocketAddr> {
-        self.observation.as_ref().map(|observation| observation.bound)
+        self.observation.as_ref().map(http_server::Service::address)
     }
 
     /// Whether clients are served.

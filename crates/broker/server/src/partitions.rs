@@ -8,7 +8,7 @@ pub(crate) mod partition;
 mod places;
 mod removal;
 
-use crate::node::environment::LeftOut;
+use crate::node::environment::DisabledSafetyChecks;
 use crate::partitions::partition::{Checkpoints, Home, Partition, log_config};
 use assignments::Assignments;
 use config::{Durability, NodeConfig, TopicConfig};
@@ -56,7 +56,7 @@ pub(crate) struct Partitions {
     /// Whether the metadata knows of this start.
     is_registered: AtomicBool,
     /// Measures that logs and replicas leave out, in negative controls.
-    left_out: LeftOut,
+    disabled_checks: DisabledSafetyChecks,
     dirs: Arc<Vec<LogDirHandle>>,
     /// One for each dir, which its partitions share.
     homes: Vec<Arc<Home>>,
@@ -100,7 +100,7 @@ impl Partitions {
         dirs: Arc<Vec<LogDirHandle>>,
         found: Folders,
         ahead: Ahead,
-        left_out: LeftOut,
+        disabled_checks: DisabledSafetyChecks,
         clock: Arc<dyn Clock>,
         rng: SeededRng,
     ) -> Self {
@@ -111,7 +111,7 @@ impl Partitions {
             incarnation: OnceLock::new(),
             is_registered: AtomicBool::new(false),
             for_logs: dirs.iter().map(|dir| config.log_dirs.iter().any(|path| path == dir.dir.path())).collect(),
-            left_out,
+            disabled_checks,
             has_tiers: config.tiering.is_some(),
             homes: dirs.iter().enumerate().map(|(dir, handle)| Arc::new(Home::new(dir, handle))).collect(),
             dirs,
@@ -320,7 +320,7 @@ impl Partitions {
             self.want_schemas.store(true, Ordering::Relaxed);
         }
         self.may_be_compacted.fetch_or(of_topic.compact, Ordering::Relaxed);
-        (Arc::new(of_topic), Arc::new(LogConfig { left_out: self.left_out.logs, ..log }))
+        (Arc::new(of_topic), Arc::new(LogConfig { disabled_checks: self.disabled_checks.logs, ..log }))
     }
 }
 

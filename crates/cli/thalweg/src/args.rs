@@ -1,11 +1,11 @@
 //! The command line as types. The commands themselves are in `cmd`.
 
 use crate::cmd::server::Server;
-use crate::examples::examples;
 use clap::{Args as _, FromArgMatches, Parser, Subcommand};
+use cli_common::examples;
 use std::ffi::OsString;
 
-/// A Kafka-compatible distributed log: the node and its tools in one binary.
+/// A Kafka-compatible distributed log: the node and its tools.
 #[derive(Parser)]
 #[command(name = "thalweg", version, max_term_width = 100, propagate_version = true)]
 pub(crate) struct Args {
@@ -37,8 +37,7 @@ pub(crate) enum Command {
     Produce(crate::cmd::produce::Produce),
     /// Read records from topics
     Consume(crate::cmd::consume::Consume),
-    /// Answer SQL over topics
-    Sql(crate::cmd::sql::Sql),
+    Sql(cli_common::sql::ShellArgs),
     /// List, describe, reset and delete groups of consumers
     #[command(subcommand, visible_alias = "groups")]
     Group(crate::cmd::group::Group),
@@ -71,10 +70,16 @@ pub(crate) enum Command {
     /// Register, check and compare schemas of records
     #[command(subcommand, visible_alias = "schemas")]
     Schema(crate::cmd::schema::Schema),
-    /// Serve a schema registry with Confluent's REST API, for any Kafka cluster
-    SchemaRegistry(crate::cmd::schema_registry::SchemaRegistry),
-    /// Serve a web page of any Kafka cluster: its topics, records, groups and rights
-    Console(crate::cmd::console::Console),
+    /// Run a schema registry with Confluent's REST API, for any Kafka cluster
+    SchemaRegistry(crate::cmd::services::SchemaRegistry),
+    /// Run a REST proxy with Confluent's API, for any Kafka cluster
+    RestProxy(crate::cmd::services::RestProxy),
+    /// Run the web console for any Kafka cluster
+    Console(crate::cmd::services::Console),
+    SqlServer(cli_common::sql::ServerArgs),
+    /// Run the schema registry, the REST proxy and the console as the child of a node
+    #[command(hide = true)]
+    Services(cli_common::options::LogOptions),
     /// Measure how much a cluster takes and gives, and how long that takes
     #[command(subcommand, alias = "perf")]
     Bench(crate::cmd::bench::Bench),

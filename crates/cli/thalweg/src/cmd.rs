@@ -4,7 +4,6 @@ pub(crate) mod acl;
 pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod config;
-pub(crate) mod console;
 pub(crate) mod consume;
 pub(crate) mod demo;
 pub(crate) mod doctor;
@@ -13,11 +12,10 @@ mod no_effect;
 pub(crate) mod produce;
 pub(crate) mod quota;
 pub(crate) mod schema;
-pub(crate) mod schema_registry;
 pub(crate) mod security;
 pub(crate) mod server;
+pub(crate) mod services;
 pub(crate) mod shell;
-pub(crate) mod sql;
 pub(crate) mod storage;
 pub(crate) mod streams;
 pub(crate) mod takeover;
@@ -26,13 +24,13 @@ pub(crate) mod topic;
 pub(crate) mod transaction;
 
 use crate::args::{Args, Command};
-use crate::output::Failure;
-use std::pin::Pin;
-use std::process::ExitCode;
-use telemetry::LogFormat;
+use cli_common::output::Failure;
+use cli_common::runtime::client_command;
+use std::ffi::OsString;
+use std::os::unix::process::CommandExt;
 
-/// Runs a command to its end.
-pub(crate) fn run(args: Args) -> Result<ExitCode, Failure> {
+/// Runs a command to its end. `words` is the command line that `args` was parsed from.
+pub(crate) fn run(args: Args, words: &[OsString]) -> Result<(), Failure> {
     match args.command {
         Command::Topic(command) => client_command(command.connection().verbose, topic::run(command)),
         Command::Config(command) => client_command(command.connection().verbose, config::run(command)),
@@ -44,16 +42,18 @@ pub(crate) fn run(args: Args) -> Result<ExitCode, Failure> {
         Command::Token(command) => client_command(command.connection().verbose, token::run(command)),
         Command::Produce(command) => client_command(command.connection.verbose, produce::run(command)),
         Command::Consume(command) => client_command(command.connection.verbose, consume::run(command)),
-        Command::Sql(command) => client_command(command.connection.verbose, sql::run(command)),
-        Command::Server(command) => server::run(&command).map(|()| ExitCode::SUCCESS),
+        Command::Sql(_) | Command::SqlServer(_) => exec_sql(&words[1..]),
+        Command::Server(command) => server::run(&command),
         Command::Schema(command) => client_command(command.connection().verbose, schema::run(command)),
-        Command::SchemaRegistry(command) => schema_registry::run(&command).map(|()| ExitCode::SUCCESS),
-        Command::Console(command) => console::run(&command).map(|()| ExitCode::SUCCESS),
-        Command::Demo(command) => demo::run(&command).map(|()| ExitCode::SUCCESS),
-        Command::Security(command) => security::run(&command).map(|()| ExitCode::SUCCESS),
-        Command::Storage(command) => storage::run(command).map(|()| ExitCode::SUCCESS),
-        Command::Completion(command) => shell::complete(&command).map(|()| ExitCode::SUCCESS),
-        Command::Man(command) => shell::man(&command).map(|()| ExitCode::SUCCESS),
+        Command::SchemaRegistry(command) => command.run(),
+        Command::RestProxy(command) => command.run(),
+        Command::Console(command) => command.run(),
+        Command::Services(log) => services::run_supervised(&log),
+        Command::Demo(command) => demo::run(&command),
+        Command::Security(command) => security::run(&command),
+        Command::Storage(command) => storage::run(command),
+        Command::Completion(command) => shell::complete(&command),
+        Command::Man(command) => shell::man(&command),
         Command::Bench(command) => client_command(command.connection().verbose, bench::run(command)),
         Command::Doctor(command) => client_command(command.connection.verbose, doctor::run(command)),
         Command::Takeover(command) => client_command(command.connection.verbose, takeover::run(command)),
@@ -61,23 +61,9 @@ pub(crate) fn run(args: Args) -> Result<ExitCode, Failure> {
     }
 }
 
-/// Runs on one thread: a client command waits for the network, or is as fast as its pipe.
-fn client_command(verbose: u8, command: impl Future<Output = Result<(), Failure>>) -> Result<ExitCode, Failure> {
-    // Boxed, or the runtime would be compiled once for each command, and each command several times.
-    run_to_end(verbose, Box::pin(command))
-}
-
-fn run_to_end(
-    verbose: u8,
-    command: Pin<Box<dyn Future<Output = Result<(), Failure>> + '_>>,
-) -> Result<ExitCode, Failure> {
-    let level = match verbose {
-        0 => "warn",
-        1 => "debug",
-        _ => "trace",
-    };
-    telemetry::init_logs(LogFormat::Text, &level.parse().map_err(Failure::said)?);
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime = runtime.map_err(|error| Failure::said(format!("cannot start: {error}")))?;
-    runtime.block_on(command).map(|()| ExitCode::SUCCESS)
+/// Replaces this process with `thalweg-sql`. Returns only if that fails.
+fn exec_sql(args: &[OsString]) -> Result<(), Failure> {
+    let program = cli_common::sql::executable()?;
+    let error = std::process::Command::new(&program).args(args).exec();
+    Err(Failure::said(format!("cannot run {}: {error}", program.display())))
 }

@@ -1,6 +1,6 @@
 //! Topics by name or by pattern, wherever a command takes several, and brokers by id.
 
-use crate::output::Failure;
+use cli_common::output::Failure;
 use client::{Admin, ClusterDescription, TopicMetadata};
 use regex::Regex;
 use types::ErrorCode;

@@ -1,7 +1,7 @@
 //! Places in partitions as people write them: where to begin to read, up to where to delete, what to look up.
 
-use crate::output::Failure;
-use crate::time::{now_millis, parse_duration_millis, parse_millis};
+use cli_common::output::Failure;
+use cli_common::time::{now_millis, parse_duration_millis, parse_millis};
 use client::{Client, Isolation, Start};
 
 /// The forms, for helps and errors.

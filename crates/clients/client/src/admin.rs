@@ -9,6 +9,7 @@ mod moves;
 pub mod plan;
 mod replicas;
 mod rights;
+pub(crate) mod streams_reset;
 mod tokens;
 mod topics;
 mod transactions;

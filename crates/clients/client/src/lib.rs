@@ -16,6 +16,7 @@ mod state_topic;
 mod testing;
 
 pub use admin::plan;
+pub use admin::streams_reset::STORE_QUERIES_SUFFIX;
 pub use admin::{
     Admin, ClusterDescription, CommittedOffset, Comparison, ConfigEntry, ConfigResource, ConfigSource, ConfigSynonym,
     ControllerEndpoint, CreatedTopic, DelegationToken, Fault, FeatureLevel, GroupDescription, GroupExtras, GroupLag,

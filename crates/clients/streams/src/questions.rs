@@ -17,7 +17,7 @@ use tokio::sync::{Mutex, mpsc, oneshot};
 use types::ErrorCode;
 
 /// The end of the topic's name, which begins with the application's id.
-pub(crate) const SUFFIX: &str = "-store-questions";
+pub(crate) const SUFFIX: &str = client::STORE_QUERIES_SUFFIX;
 /// Its records are needed for a moment only.
 const TOPIC_CONFIGS: [(&str, &str); 3] =
     [("retention.ms", "60000"), ("segment.ms", "60000"), ("message.timestamp.type", "LogAppendTime")];

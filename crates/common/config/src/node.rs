@@ -350,6 +350,15 @@ pub const ROWS: &[Row] = &[
     // Ours: a file for the audit log, and how much of what is allowed it tells.
     Row { name: "thalweg.audit.log", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     Row { name: "thalweg.audit.log.allowed", kind: Kind::String, default: Some("changes"), valid: "[none, changes, all]", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.console.hide", kind: Kind::List, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.console.listen", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.console.oidc.ca.file", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.console.oidc.client.id", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.console.oidc.client.secret", kind: Kind::Password, default: None, valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.console.oidc.issuer", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.console.oidc.scope", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.console.read.only", kind: Kind::Boolean, default: Some("false"), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.console.url", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     // Ours: bytes of each log dir's disk that producers do not get.
     Row { name: "thalweg.disk.reserve.bytes", kind: Kind::Long, default: Some("268435456"), valid: "[0,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
     // Ours: whether the lag of groups is kept for a month.
@@ -360,6 +369,14 @@ pub const ROWS: &[Row] = &[
     Row { name: "thalweg.metrics.listen", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     // Ours: how many series of topics and groups /metrics shows.
     Row { name: "thalweg.metrics.series.max", kind: Kind::Int, default: Some("20000"), valid: "[0,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.rest.proxy.listen", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.schema.registry.listen", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.services.max.connections.per.ip", kind: Kind::Int, default: Some("256"), valid: "[1,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.services.memory.max.bytes", kind: Kind::Long, default: Some("1073741824"), valid: "[67108864,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.sql.listen", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.sql.memory.max.bytes", kind: Kind::Long, default: Some("2147483648"), valid: "[67108864,...]", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.sql.postgres.listen", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
+    Row { name: "thalweg.sql.state.dir", kind: Kind::String, default: Some(""), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     // Ours: whether the kernel encrypts for listeners with TLS.
     Row { name: "thalweg.ssl.kernel.enable", kind: Kind::Boolean, default: Some("false"), valid: "", update: Update::ReadOnly, honoured: Honoured::Yes },
     // Ours: event loops; 0 for one a core.

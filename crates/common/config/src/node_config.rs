@@ -203,6 +203,21 @@ impl NodeConfig {
         own.map(String::as_str).or_else(|| self.listener_value(listener, name))
     }
 
+    /// Returns the TLS and SASL configs of a listener under their plain names, as a client of it would set them. With a
+    /// `mechanism`, that mechanism's own values take precedence. The result may contain secrets.
+    #[must_use]
+    pub fn security_properties(&self, listener: &str, mechanism: Option<&str>) -> BTreeMap<String, String> {
+        let is_security = |name: &&str| ["ssl.", "sasl.", "thalweg.ssl."].iter().any(|prefix| name.starts_with(prefix));
+        let value = |name| match mechanism {
+            Some(mechanism) => self.mechanism_value(listener, mechanism, name),
+            None => self.listener_value(listener, name),
+        };
+        let names = broker_rows().iter().map(|row| row.name).filter(is_security);
+        let fixed = [("security.protocol", Some(self.protocol_of(listener).name())), ("sasl.mechanism", mechanism)];
+        let all = names.map(|name| (name, value(name))).chain(fixed);
+        all.filter_map(|(name, value)| Some((name.to_owned(), value?.to_owned()))).collect()
+    }
+
     /// The listener on which controllers are reached, which a broker alone does not have itself.
     #[must_use]
     pub fn controller_listener(&self) -> Option<String> {

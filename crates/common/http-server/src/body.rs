@@ -1,6 +1,6 @@
 //! The body of an answer: all of it at once, or piece by piece.
 
-use crate::connections::Answering;
+use crate::connections::Busy;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use std::convert::Infallible;
@@ -43,15 +43,15 @@ impl From<String> for Body {
     }
 }
 
-/// A body on its way, which keeps its connection from being taken for a silent one.
+/// A body that is being sent. It keeps its connection busy.
 pub(crate) struct Sent {
     body: Body,
-    _answering: Answering,
+    _busy: Option<Busy>,
 }
 
 impl Sent {
-    pub(crate) fn new(body: Body, answering: Answering) -> Sent {
-        Sent { body, _answering: answering }
+    pub(crate) fn new(body: Body, busy: Option<Busy>) -> Sent {
+        Sent { body, _busy: busy }
     }
 }
 

@@ -1,115 +1,207 @@
-//! The connections of a listener. One that asks nothing for a while is closed: a look at all of them every few seconds
-//! costs less than a timer that each request sets anew.
+//! Connection limits and deadlines of a listener, for HTTP and for the Postgres protocol.
+//!
+//! A connection is *busy* while the server works for it, and *idle* otherwise. Only busy connections count against the
+//! limits. A few more connections may be open, and when those run out too, the oldest idle one is closed. Idle
+//! connections therefore cannot close a port, and a client over a limit gets an error instead of a timeout.
 
+use crate::memory::MemoryBudget;
+use crate::response::Rejected;
 use std::cell::{Cell, RefCell};
-use std::rc::Rc;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::rc::{Rc, Weak};
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::task::AbortHandle;
+use tokio::time::Instant;
 
-/// How often all are looked at. Other timers of a service are longer: a thread that has to wait for one that is sooner
-/// than all before is woken for it.
-const LOOK_EVERY: Duration = Duration::from_secs(10);
-/// A connection without a request for so many looks is closed.
-const LOOKS_MAX: u32 = 6;
+/// How often deadlines are checked. One sweep over all connections is cheaper than a timer for each request.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(2);
+/// How long a new connection may take for its TLS handshake and its first request header or login.
+pub(crate) const FIRST_REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
+/// How long a connection may be idle between requests.
+pub(crate) const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
+/// How long a client may leave a response unread.
+pub(crate) const WRITE_TIMEOUT: Duration = Duration::from_secs(30);
+/// How many connections may be open beyond each limit.
+pub(crate) const SPARE_CONNECTIONS: usize = 32;
 
-/// All of them.
-#[derive(Default)]
-pub(crate) struct Connections(RefCell<Vec<Open>>);
-
-struct Open {
-    task: AbortHandle,
-    activity: Rc<Activity>,
-    /// Requests at the last look.
-    requests: u64,
-    silent: u32,
+/// The limits of a listener.
+#[derive(Clone, Debug)]
+pub struct Limits {
+    /// The maximum number of busy connections.
+    pub connections: usize,
+    /// The maximum number of busy connections from one IP address.
+    pub connections_per_address: usize,
+    /// The memory for request and response bodies. Listeners of one process should share it.
+    pub memory: Arc<MemoryBudget>,
 }
 
-/// The doings of one connection.
-#[derive(Default)]
-pub(crate) struct Activity {
-    requests: Cell<u64>,
-    answering: Cell<usize>,
-}
-
-/// A request that is being answered, up to the last byte.
-pub(crate) struct Answering(Rc<Activity>);
-
-impl Answering {
-    pub(crate) fn begin(activity: &Rc<Activity>) -> Answering {
-        activity.requests.set(activity.requests.get() + 1);
-        activity.answering.set(activity.answering.get() + 1);
-        Answering(Rc::clone(activity))
+impl Default for Limits {
+    fn default() -> Limits {
+        Limits { connections: 1024, connections_per_address: 256, memory: MemoryBudget::new(512 << 20) }
     }
 }
 
-impl Drop for Answering {
+/// The open connections of a listener.
+pub(crate) struct Connections {
+    limits: Limits,
+    open: RefCell<Vec<(AbortHandle, Connection)>>,
+}
+
+/// The state of one connection, shared by its task and its listener.
+#[derive(Clone)]
+pub struct Connection(Rc<State>);
+
+struct State {
+    address: IpAddr,
+    listener: Weak<Connections>,
+    /// The number of live [`Busy`] guards.
+    requests: Cell<usize>,
+    /// Whether the current request is waiting for the body of a client that has not authenticated.
+    is_paused: Cell<bool>,
+    /// When the connection is closed if it is still idle.
+    idle_deadline: Cell<Instant>,
+    /// When a write first blocked, if it is still blocked.
+    blocked_since: Cell<Option<Instant>>,
+}
+
+/// Keeps a connection busy until it is dropped.
+pub struct Busy(Connection);
+
+impl Drop for Busy {
     fn drop(&mut self) {
-        self.0.answering.set(self.0.answering.get() - 1);
+        let state = &self.0.0;
+        state.requests.set(state.requests.get() - 1);
+        state.idle_deadline.set(Instant::now() + IDLE_TIMEOUT);
+    }
+}
+
+impl Connection {
+    pub(crate) fn new(address: IpAddr, listener: Weak<Connections>) -> Connection {
+        Connection(Rc::new(State {
+            address,
+            listener,
+            requests: Cell::new(0),
+            is_paused: Cell::new(false),
+            idle_deadline: Cell::new(Instant::now() + FIRST_REQUEST_TIMEOUT),
+            blocked_since: Cell::new(None),
+        }))
+    }
+
+    /// Returns the client's IP address.
+    #[must_use]
+    pub fn address(&self) -> IpAddr {
+        self.0.address
+    }
+
+    /// Marks the connection as busy, for one request or for one session.
+    ///
+    /// # Errors
+    /// Returns 429 if the client's address has too many busy connections, and 503 if the listener has.
+    pub fn start_work(&self) -> Result<Busy, Rejected> {
+        if let Some(listener) = self.0.listener.upgrade() {
+            listener.check_busy_limits(self.0.address)?;
+        }
+        self.0.requests.set(self.0.requests.get() + 1);
+        Ok(Busy(self.clone()))
+    }
+
+    /// Makes a busy connection count as idle, or as busy again.
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        self.0.is_paused.set(is_paused);
+    }
+
+    /// Records whether a write has made progress.
+    pub(crate) fn record_write(&self, is_blocked: bool) {
+        match (is_blocked, self.0.blocked_since.get()) {
+            (true, None) => self.0.blocked_since.set(Some(Instant::now())),
+            // The last bytes of a large response are written after its request has ended.
+            (false, Some(_)) => {
+                self.0.blocked_since.set(None);
+                self.0.idle_deadline.set(Instant::now() + IDLE_TIMEOUT);
+            }
+            _ => {}
+        }
+    }
+
+    fn is_busy(&self) -> bool {
+        self.0.requests.get() > 0 && !self.0.is_paused.get()
+    }
+
+    fn has_timed_out(&self, now: Instant) -> bool {
+        let is_stalled = self.0.blocked_since.get().is_some_and(|since| now >= since + WRITE_TIMEOUT);
+        is_stalled || (self.0.requests.get() == 0 && now >= self.0.idle_deadline.get())
     }
 }
 
 impl Connections {
-    /// Adds one, which `task` serves.
-    pub(crate) fn add(&self, task: AbortHandle, activity: Rc<Activity>) {
-        let mut all = self.0.borrow_mut();
-        if all.len() == all.capacity() {
-            // Connections that have ended make room before the list grows.
-            all.retain(|open| !open.task.is_finished());
-        }
-        all.push(Open { task, activity, requests: 0, silent: 0 });
+    pub(crate) fn new(limits: Limits) -> Rc<Connections> {
+        Rc::new(Connections { limits, open: RefCell::default() })
     }
 
-    /// Closes silent ones, for ever.
-    pub(crate) async fn watch(&self) {
-        loop {
-            tokio::time::sleep(LOOK_EVERY).await;
-            self.look();
+    /// Makes room for a connection from `address`. Returns false if all connections that it could replace are busy.
+    pub(crate) fn make_room(&self, address: IpAddr) -> bool {
+        self.open.borrow_mut().retain(|(task, _)| !task.is_finished());
+        if self.count(|other| other.address() == address) >= self.limits.connections_per_address + SPARE_CONNECTIONS {
+            return self.evict(Some(address));
         }
+        let is_full = self.open.borrow().len() >= self.limits.connections + SPARE_CONNECTIONS;
+        !is_full || self.evict(None)
     }
 
-    fn look(&self) {
-        self.0.borrow_mut().retain_mut(|open| {
-            let requests = open.activity.requests.get();
-            let is_silent = requests == open.requests && open.activity.answering.get() == 0;
-            open.silent = if is_silent { open.silent + 1 } else { 0 };
-            open.requests = requests;
-            if open.silent >= LOOKS_MAX {
-                open.task.abort();
-            }
-            !open.task.is_finished() && open.silent < LOOKS_MAX
+    pub(crate) fn add(&self, task: AbortHandle, connection: Connection) {
+        self.open.borrow_mut().push((task, connection));
+    }
+
+    /// Closes the oldest idle connection of `address`, or else of the address that has the most idle connections.
+    /// Returns false if there is none.
+    pub(crate) fn evict(&self, address: Option<IpAddr>) -> bool {
+        let mut open = self.open.borrow_mut();
+        let idle = || open.iter().enumerate().filter(|(_, (_, connection))| !connection.is_busy());
+        let address = address.or_else(|| {
+            let mut counts: HashMap<IpAddr, usize> = HashMap::new();
+            idle().for_each(|(_, (_, connection))| *counts.entry(connection.address()).or_default() += 1);
+            counts.into_iter().max_by_key(|(_, count)| *count).map(|(address, _)| address)
         });
+        let oldest = idle().find(|(_, (_, connection))| Some(connection.address()) == address).map(|(index, _)| index);
+        oldest.map(|index| open.remove(index).0.abort()).is_some()
     }
-}
 
-#[cfg(test)]
-mod tests {
-    use super::{Activity, Answering, Connections, LOOKS_MAX};
-    use std::rc::Rc;
-    use tokio::task::{LocalSet, spawn_local};
+    fn count(&self, filter: impl Fn(&Connection) -> bool) -> usize {
+        self.open.borrow().iter().filter(|(_, connection)| filter(connection)).count()
+    }
 
-    #[tokio::test]
-    async fn a_connection_that_asks_nothing_is_closed() {
-        let test = async {
-            let (connections, [silent, asking, answered]) = (Connections::default(), [(); 3].map(|()| Rc::default()));
-            let serve = |activity: &Rc<Activity>| {
-                let task = spawn_local(std::future::pending::<()>());
-                connections.add(task.abort_handle(), Rc::clone(activity));
-                task
-            };
-            let tasks = [&silent, &asking, &answered].map(serve);
-            // An answer that takes long, such as a stream of events.
-            let answering = Answering::begin(&answered);
-            for _ in 0..LOOKS_MAX {
-                drop(Answering::begin(&asking));
-                connections.look();
-            }
-            tokio::task::yield_now().await;
-            assert_eq!(tasks.each_ref().map(|task| task.is_finished()), [true, false, false]);
-            drop(answering);
-            (0..LOOKS_MAX).for_each(|_| connections.look());
-            tokio::task::yield_now().await;
-            assert!(tasks.iter().all(|task| task.is_finished()) && connections.0.borrow().is_empty());
-        };
-        LocalSet::new().run_until(test).await;
+    fn check_busy_limits(&self, address: IpAddr) -> Result<(), Rejected> {
+        let Limits { connections, connections_per_address, .. } = self.limits;
+        if self.open.borrow().len() <= connections.min(connections_per_address) {
+            return Ok(());
+        }
+        if self.count(|other| other.is_busy() && other.address() == address) >= connections_per_address {
+            let message = format!("{address} already uses {connections_per_address} connections; close some and retry");
+            return Err(Rejected::new(429, message));
+        }
+        if self.count(Connection::is_busy) >= connections {
+            return Err(Rejected::new(
+                503,
+                format!("the server already serves {connections} connections; retry later"),
+            ));
+        }
+        Ok(())
+    }
+
+    /// Closes connections that miss a deadline. Never returns.
+    pub(crate) async fn enforce_deadlines(self: Rc<Self>) {
+        loop {
+            tokio::time::sleep(SWEEP_INTERVAL).await;
+            let now = Instant::now();
+            self.open.borrow_mut().retain(|(task, connection)| {
+                let has_timed_out = connection.has_timed_out(now);
+                if has_timed_out {
+                    task.abort();
+                }
+                !has_timed_out && !task.is_finished()
+            });
+        }
     }
 }

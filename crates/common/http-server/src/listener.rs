@@ -1,95 +1,190 @@
-//! The address of a service: who can reach it, and how its connections are protected.
+//! The listening socket of a service.
 
-use crate::addresses;
+use crate::connections::{Connection, Connections, Limits};
+use crate::stream::Stream;
 use network::TlsServer;
 use std::fmt;
 use std::io;
-use std::net::{SocketAddr, TcpListener};
+use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
+use std::os::fd::{AsFd, BorrowedFd};
+use std::rc::Rc;
 use std::sync::Arc;
+use std::time::Duration;
+use tokio::task::spawn_local;
 
-/// The protection of a service's listener.
+/// The pause after a failed accept(2), for example while the process has no free file descriptor.
+const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// The security settings and limits of a listener.
 #[derive(Clone, Debug, Default)]
-pub struct Protection {
-    /// For an address with `https://` before it.
+pub struct ListenerOptions {
+    /// The certificate for an `https://` address.
     pub tls: Option<Arc<TlsServer>>,
-    /// Whether its users can log in.
+    /// Whether clients can authenticate.
     pub users_log_in: bool,
-    /// Whether its protocol sends no password in clear text.
+    /// Whether the protocol protects passwords without TLS, as SCRAM does.
     pub hides_passwords: bool,
-    /// Others may reach it though nobody logs in: the operator has said that he means it.
+    /// Whether the operator allows other machines to connect without authentication.
     pub may_be_insecure: bool,
+    /// The limits on connections and memory.
+    pub limits: Limits,
 }
 
-/// An open listener of a service.
+/// The reason why a listener could not be opened.
+#[derive(Debug, thiserror::Error)]
+pub enum ListenError {
+    /// The address has a scheme other than `http` or `https`.
+    #[error("`{0}` is neither HOST:PORT nor https://HOST:PORT")]
+    Scheme(String),
+    /// The address is `https://`, and no certificate is configured.
+    #[error("{0} needs a private key and a certificate, and none is configured")]
+    NoCertificate(String),
+    /// The address could not be resolved.
+    #[error("`{0}` is not HOST:PORT: {1}")]
+    Address(String, io::Error),
+    /// Other machines could connect without authentication.
+    #[error(
+        "{0} can be reached from other machines without authentication: use 127.0.0.1:PORT, or add a SASL listener to \
+         the brokers, whose users then log in here too"
+    )]
+    Unauthenticated(String),
+    /// The socket could not be bound.
+    #[error("cannot listen on {0}: {1}")]
+    Bind(String, io::Error),
+}
+
+/// A bound listener.
 #[derive(Debug)]
 pub struct Listener {
     socket: TcpListener,
-    tls: Option<Arc<TlsServer>>,
     address: SocketAddr,
+    pub(crate) tls: Option<Arc<TlsServer>>,
+    pub(crate) limits: Limits,
+    pub(crate) allows_any_host: bool,
 }
 
 impl Listener {
-    /// Opens one at `HOST:PORT`, or with TLS at `https://HOST:PORT`. Others may reach it only where users log in, or
-    /// the operator has said so.
+    /// Binds to `HOST:PORT`, or with TLS to `https://HOST:PORT`. An empty host means all interfaces.
     ///
     /// # Errors
-    /// As a sentence, with the way out; also when the port is taken.
-    pub fn open(address: &str, protection: &Protection) -> Result<Listener, String> {
-        let (scheme, place) = address.split_once("://").unwrap_or(("http", address));
-        let place = place.trim_end_matches('/');
-        let tls = match (scheme, &protection.tls) {
+    /// See [`ListenError`].
+    pub fn open(address: &str, options: &ListenerOptions) -> Result<Listener, ListenError> {
+        let (scheme, authority) = address.split_once("://").unwrap_or(("http", address));
+        let tls = match (scheme, &options.tls) {
             ("http", _) => None,
             ("https", Some(tls)) => Some(Arc::clone(tls)),
-            ("https", None) => return Err(format!("{address} needs a key with its certificate, and there is none")),
-            _ => return Err(format!("`{address}` is neither HOST:PORT nor https://HOST:PORT")),
+            ("https", None) => return Err(ListenError::NoCertificate(address.to_owned())),
+            _ => return Err(ListenError::Scheme(address.to_owned())),
         };
-        let found = addresses(place).map_err(|error| format!("`{address}` is not HOST:PORT: {error}"))?;
-        let is_ours = found.iter().all(|address| address.ip().is_loopback());
-        if !is_ours && !protection.users_log_in && !protection.may_be_insecure {
-            return Err(format!(
-                "{address} can be reached from other machines, and nobody would have to log in: use 127.0.0.1:PORT, or \
-                 give the brokers a listener with SASL, whose users HTTP then has too"
-            ));
+        let resolved = resolve(authority.trim_end_matches('/'));
+        let resolved = resolved.map_err(|error| ListenError::Address(address.to_owned(), error))?;
+        let is_local = resolved.iter().all(|address| address.ip().is_loopback());
+        if !is_local && !options.users_log_in && !options.may_be_insecure {
+            return Err(ListenError::Unauthenticated(address.to_owned()));
         }
-        if !is_ours && protection.users_log_in && tls.is_none() && !protection.hides_passwords {
-            tracing::warn!(address, "passwords travel in clear text, unless TLS ends before this port: see https://");
+        let socket = TcpListener::bind(resolved.as_slice());
+        let listener = socket.and_then(|socket| Listener::from_socket(socket, tls, options.limits.clone()));
+        let listener = listener.map_err(|error| ListenError::Bind(address.to_owned(), error))?;
+        if !is_local && options.users_log_in && !listener.is_secure() && !options.hides_passwords {
+            tracing::warn!(address, "passwords travel in clear text; use https:// unless a proxy terminates TLS");
         }
-        let open = || {
-            let socket = TcpListener::bind(found.as_slice())?;
-            socket.set_nonblocking(true)?;
-            let address = socket.local_addr()?;
-            io::Result::Ok(Listener { socket, tls, address })
-        };
-        open().map_err(|error| format!("cannot listen on {address}: {error}"))
+        Ok(listener)
     }
 
-    /// Where it listens, with its real port.
+    /// Uses a socket that is already bound, such as one that a parent process has opened.
+    ///
+    /// # Errors
+    /// Fails if `socket` is not a bound TCP socket.
+    pub fn from_socket(socket: TcpListener, tls: Option<Arc<TlsServer>>, limits: Limits) -> io::Result<Listener> {
+        socket.set_nonblocking(true)?;
+        let address = socket.local_addr()?;
+        Ok(Listener { socket, address, tls, limits, allows_any_host: !address.ip().is_loopback() })
+    }
+
+    /// Accepts any `Host` header even on loopback, for a read-only endpoint that sidecar proxies forward to.
+    #[must_use]
+    pub fn allowing_any_host(self) -> Listener {
+        Listener { allows_any_host: true, ..self }
+    }
+
+    /// Returns the bound address, with its real port.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Whether other machines can reach it.
+    /// Returns whether other machines can connect.
     #[must_use]
-    pub fn is_for_others(&self) -> bool {
+    pub fn is_public(&self) -> bool {
         !self.address.ip().is_loopback()
     }
 
-    /// The socket alone, for another protocol than HTTP.
+    /// Returns whether connections start with a TLS handshake.
     #[must_use]
-    pub fn into_socket(self) -> TcpListener {
-        self.socket
+    pub fn is_secure(&self) -> bool {
+        self.tls.is_some()
     }
 
-    pub(crate) fn into_parts(self) -> (TcpListener, Option<Arc<TlsServer>>) {
-        (self.socket, self.tls)
+    /// Runs `serve` in a task for each connection, and aborts the tasks that miss a deadline. Returns only if the socket
+    /// cannot be used. Must run inside a `LocalSet`.
+    pub async fn accept_all<F>(self, serve: impl Fn(Stream) -> F) -> io::Error
+    where
+        F: Future<Output = io::Result<()>> + 'static,
+    {
+        let socket = match tokio::net::TcpListener::from_std(self.socket) {
+            Ok(socket) => socket,
+            Err(error) => return error,
+        };
+        let connections = Connections::new(self.limits);
+        spawn_local(Rc::clone(&connections).enforce_deadlines());
+        loop {
+            let (socket, client) = match socket.accept().await {
+                Ok((socket, client)) => (socket, client.ip().to_canonical()),
+                Err(error) => {
+                    tracing::warn!(%error, listener = %self.address, "failed to accept a connection");
+                    connections.evict(None);
+                    tokio::time::sleep(ACCEPT_BACKOFF).await;
+                    continue;
+                }
+            };
+            // Without TCP_NODELAY, each chunk of a response would wait for the acknowledgement of the previous one.
+            if socket.set_nodelay(true).is_err() || !connections.make_room(client) {
+                continue;
+            }
+            let connection = Connection::new(client, Rc::downgrade(&connections));
+            let served = serve(Stream::new(socket, connection.clone()));
+            let task = spawn_local(async move {
+                if let Err(error) = served.await {
+                    tracing::debug!(%error, %client, "connection closed");
+                }
+            });
+            connections.add(task.abort_handle(), connection);
+            // Lets the new connection read its request before a later one can evict it.
+            tokio::task::yield_now().await;
+        }
     }
 }
 
-/// Its URL.
+impl AsFd for Listener {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.socket.as_fd()
+    }
+}
+
+/// Formats the listener's URL.
 impl fmt::Display for Listener {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let scheme = if self.tls.is_some() { "https" } else { "http" };
-        write!(f, "{scheme}://{}", self.address)
+        write!(f, "{}://{}", if self.is_secure() { "https" } else { "http" }, self.address)
+    }
+}
+
+/// Resolves `HOST:PORT`. An empty host is handled here because some C libraries resolve it to nothing.
+pub(crate) fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
+    match address.strip_prefix(':') {
+        Some(port) => {
+            let port = port.parse().map_err(|_| io::Error::other("the port is not a number up to 65535"))?;
+            Ok(vec![(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()])
+        }
+        None => Ok(address.to_socket_addrs()?.collect()),
     }
 }

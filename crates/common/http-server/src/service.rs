@@ -1,6 +1,6 @@
 //! A listener with a thread of its own, beside a node or alone.
 
-use crate::Listener;
+use crate::listener::Listener;
 use std::net::SocketAddr;
 use std::thread::JoinHandle;
 use tokio::sync::oneshot;
@@ -53,7 +53,13 @@ impl Service {
         Ok(Service { name, address, url, stop: Some(stop), thread: Some(thread) })
     }
 
-    /// Where it listens.
+    /// Returns whether the service's thread has ended, which means that it has failed.
+    #[must_use]
+    pub fn has_failed(&self) -> bool {
+        self.thread.as_ref().is_none_or(JoinHandle::is_finished)
+    }
+
+    /// Returns the bound address.
     #[must_use]
     pub fn address(&self) -> SocketAddr {
         self.address

@@ -1,94 +1,81 @@
-//! A connection, with or without TLS: one type, so that the code of HTTP is there once.
+//! A client connection, with or without TLS.
 
-use network::{TlsServer, TlsSocket};
+use crate::connections::Connection;
+use network::TlsServer;
 use std::io::{self, IoSlice};
 use std::pin::Pin;
-use std::sync::Arc;
 use std::task::{Context, Poll};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio::net::TcpStream;
+use tokio_util::either::Either;
 
-/// A connection to a client.
-pub enum Stream {
-    /// In clear text.
-    Plain(TcpStream),
-    /// Encrypted.
-    Tls(Box<TlsSocket>),
+/// The byte stream of an accepted connection. It reports blocked writes to its listener, which enforces the deadline.
+pub struct Stream {
+    transport: Either<TcpStream, Box<network::TlsSocket>>,
+    connection: Connection,
 }
 
 impl Stream {
-    /// Goes on with TLS.
-    ///
-    /// # Errors
-    /// When the client does not.
-    pub async fn secured(self, tls: Arc<TlsServer>) -> io::Result<Stream> {
-        match self {
-            Stream::Plain(stream) => Stream::begin(stream, Some(tls)).await,
-            Stream::Tls(_) => Ok(self),
-        }
+    pub(crate) fn new(socket: TcpStream, connection: Connection) -> Stream {
+        Stream { transport: Either::Left(socket), connection }
     }
 
-    /// Begins TLS, where the listener has it.
+    /// Returns the connection's state.
+    #[must_use]
+    pub fn connection(&self) -> &Connection {
+        &self.connection
+    }
+
+    /// Runs the TLS handshake, unless the stream already uses TLS.
     ///
     /// # Errors
-    /// When the client has gone, or does not speak it.
-    pub async fn begin(stream: TcpStream, tls: Option<Arc<TlsServer>>) -> io::Result<Stream> {
-        // A piece of an answer would wait until the client has confirmed the one before it.
-        stream.set_nodelay(true)?;
-        match tls {
-            None => Ok(Stream::Plain(stream)),
-            Some(tls) => {
-                // To look costs nothing beside a handshake.
-                tls.refresh();
-                Ok(Stream::Tls(Box::new(tls.accept(stream).await?)))
-            }
-        }
+    /// Fails if the handshake does.
+    pub async fn secured(self, tls: &TlsServer) -> io::Result<Stream> {
+        let Either::Left(socket) = self.transport else { return Ok(self) };
+        tls.refresh();
+        Ok(Stream { transport: Either::Right(Box::new(tls.accept(socket).await?)), connection: self.connection })
+    }
+
+    fn recorded<T>(&self, write: Poll<T>) -> Poll<T> {
+        self.connection.record_write(write.is_pending());
+        write
     }
 }
 
 impl AsyncRead for Stream {
-    fn poll_read(self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Stream::Plain(stream) => Pin::new(stream).poll_read(cx, buffer),
-            Stream::Tls(stream) => Pin::new(stream).poll_read(cx, buffer),
-        }
+    fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buffer: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
+        Pin::new(&mut self.transport).poll_read(cx, buffer)
     }
 }
 
 impl AsyncWrite for Stream {
     fn poll_write(self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Stream::Plain(stream) => Pin::new(stream).poll_write(cx, bytes),
-            Stream::Tls(stream) => Pin::new(stream).poll_write(cx, bytes),
-        }
+        self.poll_write_vectored(cx, &[IoSlice::new(bytes)])
     }
 
     fn poll_write_vectored(
-        self: Pin<&mut Self>,
+        mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
         slices: &[IoSlice<'_>],
     ) -> Poll<io::Result<usize>> {
-        match self.get_mut() {
-            Stream::Plain(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
-            Stream::Tls(stream) => Pin::new(stream).poll_write_vectored(cx, slices),
-        }
+        let write = match &mut self.transport {
+            Either::Left(socket) => Pin::new(socket).poll_write_vectored(cx, slices),
+            Either::Right(socket) => Pin::new(socket).poll_write_vectored(cx, slices),
+        };
+        self.recorded(write)
     }
 
     fn is_write_vectored(&self) -> bool {
         true
     }
 
-    fn poll_flush(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Stream::Plain(stream) => Pin::new(stream).poll_flush(cx),
-            Stream::Tls(stream) => Pin::new(stream).poll_flush(cx),
-        }
+    fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let flush = Pin::new(&mut self.transport).poll_flush(cx);
+        self.recorded(flush)
     }
 
-    fn poll_shutdown(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
-        match self.get_mut() {
-            Stream::Plain(stream) => Pin::new(stream).poll_shutdown(cx),
-            Stream::Tls(stream) => Pin::new(stream).poll_shutdown(cx),
-        }
+    fn poll_shutdown(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
+        let shutdown = Pin::new(&mut self.transport).poll_shutdown(cx);
+        self.recorded(shutdown)
     }
 }

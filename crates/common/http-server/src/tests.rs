@@ -1,25 +1,29 @@
-use super::{Listener, Protection, Response, names_this_machine, serve};
+mod limits;
+
+use super::{Listener, ListenerOptions, Response, serve};
+use crate::listener::resolve;
+use crate::request::names_this_machine;
 use auth::Credentials;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
 use tokio::net::TcpStream;
 
 #[test]
 fn a_port_for_others_has_a_login_or_its_operator_wants_none() {
-    let with_login = Protection { users_log_in: true, ..Protection::default() };
-    let on_purpose = Protection { may_be_insecure: true, ..Protection::default() };
-    let own = Listener::open("127.0.0.1:0", &Protection::default()).expect("nobody else reaches it");
-    assert!(!own.is_for_others() && own.to_string().starts_with("http://127.0.0.1:"), "{own}");
+    let with_login = ListenerOptions { users_log_in: true, ..ListenerOptions::default() };
+    let on_purpose = ListenerOptions { may_be_insecure: true, ..ListenerOptions::default() };
+    let own = Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("nobody else reaches it");
+    assert!(!own.is_public() && own.to_string().starts_with("http://127.0.0.1:"), "{own}");
     for other in ["0.0.0.0:0", "[::]:0"] {
-        let refused = Listener::open(other, &Protection::default()).expect_err("others could connect");
+        let refused = Listener::open(other, &ListenerOptions::default()).expect_err("others could connect").to_string();
         assert!(refused.contains("use 127.0.0.1"), "{refused}");
         for protection in [&with_login, &on_purpose] {
-            assert!(Listener::open(other, protection).expect("it is protected, or meant").is_for_others());
+            assert!(Listener::open(other, protection).expect("it is protected, or meant").is_public());
         }
     }
     for (wrong, why) in
         [("nonsense", "not HOST:PORT"), ("ftp://[::1]:0", "neither"), ("https://[::1]:0", "certificate")]
     {
-        let refused = Listener::open(wrong, &with_login).expect_err(wrong);
+        let refused = Listener::open(wrong, &with_login).expect_err(wrong).to_string();
         assert!(refused.contains(why), "{refused}");
     }
 }
@@ -46,7 +50,7 @@ async fn ask(address: std::net::SocketAddr, headers: &str) -> String {
 /// A page on the internet whose name leads to 127.0.0.1 sends its own name as the host.
 #[tokio::test]
 async fn a_page_of_another_machine_is_refused() {
-    let listener = Listener::open("127.0.0.1:0", &Protection::default()).expect("loopback");
+    let listener = Listener::open("127.0.0.1:0", &ListenerOptions::default()).expect("loopback");
     let address = listener.address();
     let echo = |mut request: super::Request| async move {
         match request.credentials() {
@@ -89,9 +93,9 @@ async fn a_page_of_another_machine_is_refused() {
 /// The static program of a container found no address for `:9404`.
 #[test]
 fn an_address_without_a_host_is_every_address_of_the_machine() {
-    let found = crate::addresses(":9404").unwrap();
+    let found = resolve(":9404").unwrap();
     assert!(found.iter().all(|address| address.ip().is_unspecified() && address.port() == 9404), "{found:?}");
     assert_eq!(found.iter().map(|address| address.is_ipv4()).collect::<Vec<_>>(), [false, true]);
-    assert_eq!(crate::addresses("127.0.0.1:80").unwrap(), ["127.0.0.1:80".parse().unwrap()]);
-    assert!(crate::addresses(":many").is_err() && crate::addresses("127.0.0.1").is_err());
+    assert_eq!(resolve("127.0.0.1:80").unwrap(), ["127.0.0.1:80".parse().unwrap()]);
+    assert!(resolve(":many").is_err() && resolve("127.0.0.1").is_err());
 }

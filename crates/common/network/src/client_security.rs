@@ -1,7 +1,7 @@
 //! How a client protects its connections and shows who it is: Kafka's `security.protocol`, `ssl.*` and `sasl.*`.
 
 use crate::channel::{Channel, ChannelError};
-use crate::https::{Form, ask_over_https};
+use crate::http_client::{Form, fetch_from_provider};
 use crate::tls::{TlsClient, TlsSettings};
 use crate::transport::Transport;
 use arc_swap::ArcSwap;
@@ -55,7 +55,7 @@ enum Source {
 #[derive(Debug)]
 struct TokenEndpoint {
     url: String,
-    tls: TlsClient,
+    tls: Arc<TlsClient>,
     authorization: Secret,
     body: String,
     /// The last token and when it expires.
@@ -74,7 +74,8 @@ impl TokenEndpoint {
 
     async fn fetch(&self) -> Result<Secret, String> {
         let (form, requested) = (Form { authorization: self.authorization.reveal(), body: &self.body }, Instant::now());
-        let response = ask_over_https(&self.tls, &self.url, Some(form)).await?;
+        let response = fetch_from_provider(&self.tls, &self.url, Some(form)).await;
+        let response = response.map_err(|error| format!("failed to get a token from {}: {error}", self.url))?;
         let response: serde_json::Value = serde_json::from_slice(&response).unwrap_or_default();
         let token = response["access_token"].as_str().ok_or_else(|| format!("{} gave no access_token", self.url))?;
         let expires = response["expires_in"].as_u64().and_then(|secs| requested.checked_add(Duration::from_secs(secs)));
@@ -277,18 +278,12 @@ fn token_source(value: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> R
     let (Some(id), Some(secret)) = (id, secret) else {
         return Err("sasl.oauthbearer.client.credentials.client.id and .client.secret are missing".to_owned());
     };
-    let scope = either("sasl.oauthbearer.scope", "scope");
-    let scope = scope.map(|scope| format!("&scope={}", encoded(&scope))).unwrap_or_default();
-    let tls = TlsClient::new(TlsSettings::read(&option)?)?;
+    let scope = either("sasl.oauthbearer.scope", "scope").map(|scope| ("scope", scope));
+    let tls = Arc::new(TlsClient::new(TlsSettings::read(&option)?)?);
     let authorization = Secret::new(format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))));
-    let body = format!("grant_type=client_credentials{scope}");
+    let mut form = form_urlencoded::Serializer::new(String::new());
+    let body = form.append_pair("grant_type", "client_credentials").extend_pairs(scope).finish();
     Ok(Source::Endpoint(Box::new(TokenEndpoint { url, tls, authorization, body, last: Mutex::default() })))
-}
-
-/// Text as a value of a form.
-fn encoded(text: &str) -> String {
-    let plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    text.bytes().map(|byte| if plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") }).collect()
 }
 
 fn name_of(code: i16) -> &'static str {

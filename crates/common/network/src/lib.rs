@@ -11,7 +11,7 @@ mod channel;
 mod client_security;
 mod config_providers;
 mod connection;
-mod https;
+mod http_client;
 mod listener;
 mod log_limit;
 mod options;
@@ -30,7 +30,7 @@ pub use channel::{
 };
 pub use client_security::{ClientSecurity, ConfigValues, UserLogin, random_bytes, random_text};
 pub use config_providers::resolve_placeholders;
-pub use https::{Form, ask_over_https};
+pub use http_client::{Form, HttpClient, HttpError, fetch, fetch_from_provider};
 pub use listener::{Acceptor, ConnectionLoop, Listener, Opener};
 pub use options::ListenerOptions;
 pub use peers::{Address, Answered, Asked, Gone, Outbound, PeerError, Peers, SocketPeers, Watch};

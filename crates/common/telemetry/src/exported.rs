@@ -21,6 +21,32 @@ pub struct ExportedRow {
     pub help: &'static str,
 }
 
+/// The state of a child process that runs services for a node.
+#[derive(Clone, Debug)]
+pub struct ServiceStatus {
+    /// `services` or `sql`.
+    pub name: &'static str,
+    /// The process ID, while there is a process.
+    pub pid: Option<u32>,
+    /// Whether the process is running and ready.
+    pub is_up: bool,
+    /// How often it has been restarted.
+    pub restarts: u64,
+    /// Its anonymous resident memory, in bytes.
+    pub memory_bytes: usize,
+    /// Why it last ended.
+    pub last_failure: Option<String>,
+}
+
+impl Display for ServiceStatus {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}: {}", self.name, if self.is_up { "up" } else { "down" })?;
+        self.pid.iter().try_for_each(|pid| write!(f, ", pid {pid}"))?;
+        write!(f, ", {} restarts", self.restarts)?;
+        self.last_failure.iter().try_for_each(|reason| write!(f, ", last exit: {reason}"))
+    }
+}
+
 const PARTITION: &[&str] = &["partition", "topic"];
 const GROUP_PARTITION: &[&str] = &["consumergroup", "partition", "topic"];
 const GROUP_TOPIC: &[&str] = &["consumergroup", "topic"];
@@ -41,6 +67,10 @@ exported! {
     "process_cpu_seconds_total" Counter &[], "Processor time that the node has taken, in seconds.";
     "process_start_time_seconds" Gauge &[], "When the process began, in seconds since 1970.";
     "process_resident_memory_bytes" Gauge &[], "Memory that the process holds.";
+    "thalweg_anonymous_memory_bytes" Gauge &[], "Resident memory of the node that no file backs: its heap and stacks.";
+    "thalweg_service_up" Gauge &["service"], "1 while a service process of this node is running and ready.";
+    "thalweg_service_restarts_total" Counter &["service"], "Restarts of a service process.";
+    "thalweg_service_memory_bytes" Gauge &["service"], "Anonymous memory of a service process, which its limit applies to.";
     "process_open_fds" Gauge &[], "Open file descriptors.";
     "kafka_brokers" Gauge &[], "Brokers that serve, told by the active controller.";
     "kafka_broker_info" Gauge &["address", "id"], "1 for this broker.";

@@ -12,7 +12,7 @@ mod otlp;
 mod stderr;
 
 pub use catalog::{CATALOG, MetricKind, MetricRow, markdown};
-pub use exported::{EXPORTED, ExportedRow, Exposition, PushedLabels, PushedMetric};
+pub use exported::{EXPORTED, ExportedRow, Exposition, PushedLabels, PushedMetric, ServiceStatus};
 pub use logs::{ASKED_FOR, LogFormat, LogLevels, ROOT_LOGGER, change_log_levels, init_logs, shown};
 pub use metrics::{
     CleanerMetrics, CoordinatorMetrics, Counter, Gauge, Gauges, GroupMetrics, Histogram, Metrics, ReplicaMetrics,

@@ -132,8 +132,18 @@ impl LogLevels {
 
     fn filter(&self) -> Targets {
         let always = (ASKED_FOR.to_owned(), LevelFilter::INFO);
-        let own = self.own.iter().map(|(logger, level)| (logger.clone(), *level));
+        // Targets match by string prefix, so `thalweg` would otherwise set the level of `thalweg_client` too.
+        let known = LOGGERS.iter().map(|logger| (*logger).to_owned()).chain(self.own.keys().cloned());
+        let own = known.map(|logger| (logger.clone(), self.of(&logger)));
         Targets::new().with_default(self.root).with_targets(own.chain([always]))
+    }
+}
+
+/// Formats the levels so that they parse again.
+impl std::fmt::Display for LogLevels {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        write!(f, "{}", self.root)?;
+        self.own.iter().try_for_each(|(logger, level)| write!(f, ",{logger}={level}"))
     }
 }
 

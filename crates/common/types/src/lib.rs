@@ -6,6 +6,7 @@
 mod clock;
 mod error_code;
 mod ids;
+mod negative_control;
 mod refusal;
 mod rng;
 mod uuid;
@@ -16,6 +17,7 @@ pub use ids::{
     Awaited, BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicIdPartition,
     TopicPartition,
 };
+pub use negative_control::NegativeControl;
 pub use refusal::Refusal;
 pub use rng::SeededRng;
 pub use uuid::{ParseUuidError, Uuid};

@@ -3,6 +3,9 @@
 //!
 //! Only signatures by a private key count: never `none`, and never a shared secret, for which a public key could be
 //! taken. The keys come from the node's configuration, not from a token.
+//!
+//! Signatures are verified with `ring`, which TLS uses too. The `jsonwebtoken` crate does not fit: it needs a second
+//! cryptography stack of about 15 crates, and it reads the system clock, which the simulator replaces.
 
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;

@@ -1,8 +1,9 @@
 //! The name in a certificate as Java writes it (`X500Principal.getName()`, RFC 2253): what mapping rules and ACLs of a
 //! Kafka cluster are written for.
 
-use crate::der::{CONTEXT_0, Der, OID, SEQUENCE, SET, Value};
-use std::fmt::Write;
+use x509_parser::asn1_rs::{Any, Tag, ToDer};
+use x509_parser::nom::Parser;
+use x509_parser::prelude::{AttributeTypeAndValue, X509Certificate, X509CertificateParser, X509Name};
 
 /// The attributes that have a short name, by their object identifiers.
 const KEYWORDS: &[(&[u8], &str)] = &[
@@ -19,56 +20,40 @@ const KEYWORDS: &[(&[u8], &str)] = &[
 /// Signs that mean something in a name, and get a backslash.
 const ESCAPED: &str = ",=+<>#;\"\\";
 
-/// The subject of a certificate; `None` when it is none.
+/// Returns the subject of a DER certificate, or `None` if it cannot be parsed.
 #[must_use]
 pub fn subject(certificate: &[u8]) -> Option<String> {
-    render(parts(certificate)?.subject)
+    render(parse(certificate)?.subject())
 }
 
-/// The parts of a certificate that key stores look at, tag and length with them.
-pub(crate) struct Parts<'a> {
-    pub(crate) issuer: &'a [u8],
-    pub(crate) subject: &'a [u8],
+/// Returns whether the subject of `issuer` is the issuer of `certificate`. Signatures are checked by rustls.
+pub(crate) fn is_issuer_of(issuer: &[u8], certificate: &[u8]) -> bool {
+    parse(issuer).zip(parse(certificate)).is_some_and(|(a, b)| a.subject().as_raw() == b.issuer().as_raw())
 }
 
-pub(crate) fn parts(certificate: &[u8]) -> Option<Parts<'_>> {
-    let mut body = Der::new(certificate).open(SEQUENCE)?.open(SEQUENCE)?;
-    // The version is left out where it is 1.
-    let _version = body.read(CONTEXT_0);
-    let (_serial, _signature) = (body.next()?, body.next()?);
-    let issuer = body.next()?.whole;
-    let _validity = body.next()?;
-    Some(Parts { issuer, subject: body.next()?.whole })
+fn parse(der: &[u8]) -> Option<X509Certificate<'_>> {
+    X509CertificateParser::new().with_deep_parse_extensions(false).parse(der).ok().map(|(_, certificate)| certificate)
 }
 
-/// Writes a name, whose most special part comes last in a certificate and first in text.
-fn render(name: &[u8]) -> Option<String> {
-    let parts: Option<Vec<String>> = Der::new(name).open(SEQUENCE)?.map(relative_name).collect();
-    let mut parts = parts?;
+/// Formats a name as Java does. The library's own format has another order and does not escape.
+fn render(name: &X509Name<'_>) -> Option<String> {
+    let mut parts = Vec::new();
+    for relative_name in name.iter() {
+        parts.push(relative_name.iter().map(attribute).collect::<Option<Vec<_>>>()?.join("+"));
+    }
     parts.reverse();
     Some(parts.join(","))
 }
 
-fn relative_name(set: Value<'_>) -> Option<String> {
-    let attributes = (set.tag == SET).then(|| Der::new(set.content))?;
-    let attributes: Option<Vec<String>> = attributes.map(attribute).collect();
-    Some(attributes?.join("+"))
-}
-
-fn attribute(pair: Value<'_>) -> Option<String> {
-    let mut pair = Der::new((pair.tag == SEQUENCE).then_some(pair.content)?);
-    let (oid, value) = (pair.read(OID)?, pair.next()?);
-    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid).map(|(_, keyword)| *keyword);
+fn attribute(pair: &AttributeTypeAndValue<'_>) -> Option<String> {
+    let (oid, value) = (pair.attr_type(), pair.attr_value());
+    let keyword = KEYWORDS.iter().find(|(known, _)| *known == oid.as_bytes()).map(|(_, keyword)| *keyword);
     let mut out = String::new();
     match (keyword, text(value)) {
         (Some(keyword), Some(text)) => write_escaped(&mut out, keyword, &text),
         (keyword, _) => {
-            out.push_str(&keyword.map_or_else(|| dotted(oid), str::to_owned));
-            out.push_str("=#");
-            value.whole.iter().for_each(|byte| {
-                // Writing to a string cannot fail.
-                let _ = write!(out, "{byte:02x}");
-            });
+            let hex: String = value.to_der_vec().ok()?.iter().map(|byte| format!("{byte:02x}")).collect();
+            out = format!("{}=#{hex}", keyword.map_or_else(|| oid.to_id_string(), str::to_owned));
         }
     }
     Some(out)
@@ -91,48 +76,23 @@ fn write_escaped(out: &mut String, keyword: &str, text: &str) {
     (0..trail).for_each(|_| out.push_str("\\ "));
 }
 
-/// The text of a value whose type is one of texts.
-fn text(value: Value<'_>) -> Option<String> {
-    let (utf8, latin, printable, ia5, general, universal, bmp) = (0x0c, 0x14, 0x13, 0x16, 0x1b, 0x1c, 0x1e);
-    match value.tag {
-        tag if tag == utf8 => String::from_utf8(value.content.to_vec()).ok(),
-        tag if [latin, printable, ia5, general].contains(&tag) => {
-            Some(value.content.iter().map(|byte| char::from(*byte)).collect())
+/// Decodes a value of one of the ASN.1 string types.
+fn text(value: &Any<'_>) -> Option<String> {
+    match value.tag() {
+        Tag::Utf8String => String::from_utf8(value.data.to_vec()).ok(),
+        Tag::TeletexString | Tag::PrintableString | Tag::Ia5String | Tag::GeneralString => {
+            Some(value.data.iter().map(|byte| char::from(*byte)).collect())
         }
-        tag if tag == bmp => {
-            let units = value.content.chunks_exact(2).map(|unit| u16::from_be_bytes([unit[0], unit[1]]));
-            String::from_utf16(&units.collect::<Vec<_>>()).ok()
-        }
-        tag if tag == universal => {
-            let units = value.content.chunks_exact(4);
-            units.map(|unit| char::from_u32(u32::from_be_bytes([unit[0], unit[1], unit[2], unit[3]]))).collect()
-        }
+        Tag::BmpString => value.as_bmpstring().ok().map(|text| text.string()),
+        Tag::UniversalString => value.as_universalstring().ok().map(|text| text.string()),
         _ => None,
     }
-}
-
-/// An object identifier in digits.
-fn dotted(oid: &[u8]) -> String {
-    let mut numbers = Vec::new();
-    let mut number = 0_u128;
-    for byte in oid {
-        number = number << 7 | u128::from(byte & 0x7f);
-        if byte & 0x80 == 0 {
-            if numbers.is_empty() {
-                let first = (number / 40).min(2);
-                numbers.extend([first, number - first * 40]);
-            } else {
-                numbers.push(number);
-            }
-            number = 0;
-        }
-    }
-    numbers.iter().map(u128::to_string).collect::<Vec<_>>().join(".")
 }
 
 #[cfg(test)]
 mod tests {
     use super::render;
+    use x509_parser::prelude::{FromDer, X509Name};
 
     fn bytes(hex: &str) -> Vec<u8> {
         let digit = |at: usize| u8::from_str_radix(&hex[at..at + 2], 16).expect("it is hexadecimal");
@@ -155,7 +115,8 @@ mod tests {
             ("3022310a3008060355040a1301633114300806035504031301613008060355040b130162", "CN=a+OU=b,O=c"),
             ("300b3109300706035504031300", "CN="),
         ] {
-            assert_eq!(render(&bytes(encoded)).as_deref(), Some(name));
+            let der = bytes(encoded);
+            assert_eq!(render(&X509Name::from_der(&der).expect("a name").1).as_deref(), Some(name));
         }
     }
 

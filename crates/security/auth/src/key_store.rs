@@ -6,7 +6,7 @@ mod jks;
 mod pem;
 mod pkcs12;
 
-use crate::distinguished_name::parts;
+use crate::distinguished_name::is_issuer_of;
 use crate::secret::Secret;
 use std::fmt;
 
@@ -71,7 +71,7 @@ impl KeyStore {
         match (kind, bytes) {
             (StoreKind::Pem, _) => pem::read(bytes, key_password.or(password)),
             (StoreKind::Java, [0xfe, 0xed, 0xfe, 0xed, ..]) => jks::read(bytes, password, key_password),
-            (StoreKind::Java, [0x30, ..]) => pkcs12::read(bytes, password, key_password),
+            (StoreKind::Java, [0x30, ..]) => pkcs12::read(bytes, password.or(key_password)),
             (StoreKind::Java, [0xce, 0xce, 0xce, 0xce, ..]) => {
                 Err("it is a JCEKS store: make it PKCS12 with `keytool -importkeystore -deststoretype PKCS12`".into())
             }
@@ -93,8 +93,7 @@ fn chain(leaf: Vec<u8>, others: &[Vec<u8>]) -> Vec<Vec<u8>> {
 }
 
 fn issuer_of<'o>(certificate: &[u8], others: &'o [Vec<u8>]) -> Option<&'o Vec<u8>> {
-    let below = parts(certificate)?;
-    others.iter().find(|other| parts(other).is_some_and(|above| above.subject == below.issuer))
+    others.iter().find(|other| is_issuer_of(other, certificate))
 }
 
 #[cfg(test)]

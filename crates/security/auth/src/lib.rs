@@ -6,7 +6,6 @@
 
 mod bearer;
 mod delegation;
-mod der;
 mod distinguished_name;
 mod encrypted;
 mod jaas;

@@ -115,8 +115,8 @@ fn admit(service: &Service, path: &[&str], request: &Request) -> Result<(), Fail
     Ok(())
 }
 
-/// The desk of the user who asks.
-async fn desk(service: &Service, request: &Request) -> Result<Rc<Desk>, Failure> {
+/// Returns the credentials of the request's session, or else those in its headers.
+async fn credentials(service: &Service, request: &Request) -> Result<Option<Credentials>, Failure> {
     let named = match request.cookie(COOKIE) {
         Some(name) => {
             login::renew(service, name).await;
@@ -124,15 +124,8 @@ async fn desk(service: &Service, request: &Request) -> Result<Rc<Desk>, Failure>
         }
         None => None,
     };
-    let credentials = match named {
-        Some(credentials) => Some(credentials),
-        None => {
-            let malformed =
-                |_| Failure::new(401, "a name and a password are taken, or a token, as `Authorization: ..`");
-            request.credentials().map_err(malformed)?
-        }
-    };
-    service.desk(service.users.find(credentials, request.from).await?).await
+    let malformed = |_| Failure::new(401, "the Authorization header must be `Basic` or `Bearer`");
+    if named.is_some() { Ok(named) } else { request.credentials().map_err(malformed) }
 }
 
 async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> Replied {
@@ -146,8 +139,14 @@ async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> Re
         ("DELETE", ["session"]) => return Ok(log_out(service, &request)),
         _ => {}
     }
-    let desk = desk(service, &request).await?;
+    let credentials = credentials(service, &request).await?;
+    let user = service.users.find(credentials.clone(), request.from).await?;
+    user.admit(&mut request)?;
     let query = Query::parse(&request.query);
+    if path == ["sql"] {
+        return sql::answer(service, credentials, request.from, &query);
+    }
+    let desk = service.desk(user).await?;
     if request.method == "GET" {
         return look(service, desk, path, &query).await;
     }
@@ -182,7 +181,6 @@ async fn look(service: &Rc<Service>, desk: Rc<Desk>, path: &[&str], query: &Quer
         ["topics", topic, "download"] => search::download(service, desk, topic, query).await,
         ["groups"] => groups::list(&desk).await,
         ["groups", group] => groups::show(&desk, group, query).await,
-        ["sql"] => sql::answer(service, &desk, query).await,
         ["cluster"] => cluster::show(&desk).await,
         ["cluster", "plan"] => cluster::plan(&desk, query).await,
         ["access"] => access::show(service, &desk).await,

@@ -39,7 +39,7 @@ pub use mask::Masks;
 pub use oidc::Oidc;
 use reply::Failure;
 use schema_formats::data::Reader;
-use schema_registry::{Cluster, Entrance, Logins, User, Users};
+use schema_registry::{AuthConfig, Cluster, Logins, User, Users};
 use session::Sessions;
 pub use sql::{Answering, Asked, Sql};
 use std::cell::{Cell, RefCell};
@@ -93,10 +93,15 @@ pub struct Settings {
 }
 
 /// Serves until the listener fails. Must run inside a `LocalSet`.
-pub async fn serve(listener: Listener, cluster: Cluster, entrance: Entrance, settings: Settings) -> std::io::Error {
-    let takes_passwords = entrance.logins.as_ref().is_some_and(Logins::take_passwords);
+pub async fn serve(
+    listener: Listener,
+    cluster: Cluster,
+    auth_config: AuthConfig,
+    settings: Settings,
+) -> std::io::Error {
+    let takes_passwords = auth_config.logins.as_ref().is_some_and(Logins::take_passwords);
     let service = Rc::new(Service {
-        users: Users::new(SERVICE, "Console", entrance, &listener),
+        users: Users::new(SERVICE, "Console", auth_config, listener.is_public()),
         takes_passwords,
         cluster,
         own: OnceCell::new(),

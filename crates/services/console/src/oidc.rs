@@ -14,12 +14,13 @@ use crate::reply::Failure;
 use auth::{Secret, claimed_user};
 use base64::Engine;
 use base64::prelude::{BASE64_STANDARD, BASE64_URL_SAFE_NO_PAD};
-use network::{Form, TlsClient, ask_over_https, random_text};
+use network::{Form, TlsClient, fetch_from_provider, random_text};
 use ring::digest::{SHA256, digest};
+use schema_formats::rest::encoded;
 use serde_json::Value;
 use std::cell::{OnceCell, RefCell};
 use std::collections::HashMap;
-use std::fmt::Write;
+use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
 
@@ -48,7 +49,7 @@ pub struct Oidc {
     /// Scopes that it asks for, beside `openid`.
     pub scope: String,
     /// How the provider is reached.
-    pub tls: TlsClient,
+    pub tls: Arc<TlsClient>,
 }
 
 /// The provider's addresses.
@@ -182,7 +183,7 @@ impl Logins {
         }
         let issuer = oidc.issuer.trim_end_matches('/');
         let url = format!("{issuer}/.well-known/openid-configuration");
-        let document = ask_over_https(&oidc.tls, &url, None).await;
+        let document = fetch_from_provider(&oidc.tls, &url, None).await.map_err(|error| error.to_string());
         let found = document.and_then(|document| Endpoints::read(&document, issuer));
         let found = found.map_err(|why| Failure::new(502, format!("nobody can log in at {issuer} now: {why}")))?;
         Ok(self.endpoints.get_or_init(|| found))
@@ -194,7 +195,7 @@ impl Logins {
         let login = format!("{}:{}", encoded(&oidc.client), encoded(oidc.secret.reveal()));
         let authorization = format!("Basic {}", BASE64_STANDARD.encode(login));
         let answer =
-            ask_over_https(&oidc.tls, &endpoints.token, Some(Form { authorization: &authorization, body })).await;
+            fetch_from_provider(&oidc.tls, &endpoints.token, Some(Form { authorization: &authorization, body })).await;
         let answer = answer.map_err(|why| Failure::new(502, format!("the identity provider gives no token: {why}")))?;
         serde_json::from_slice(&answer).map_err(|_| Failure::new(502, "the identity provider's answer is no JSON"))
     }
@@ -223,17 +224,6 @@ fn own_page(then: &str) -> &str {
 
 fn form(fields: &[(&str, &str)]) -> String {
     fields.iter().map(|(name, value)| format!("{name}={}", encoded(value))).collect::<Vec<_>>().join("&")
-}
-
-fn encoded(text: &str) -> String {
-    text.bytes().fold(String::with_capacity(text.len()), |mut out, byte| {
-        match byte {
-            b'a'..=b'z' | b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'.' | b'_' | b'~' => out.push(char::from(byte)),
-            // Writing to a string cannot fail.
-            _ => drop(write!(out, "%{byte:02X}")),
-        }
-        out
-    })
 }
 
 #[cfg(test)]

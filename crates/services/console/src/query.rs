@@ -2,7 +2,6 @@
 
 use crate::reply::Failure;
 use http_server::Request;
-use schema_formats::rest::decoded;
 use serde_json::Value;
 use std::str::FromStr;
 
@@ -12,9 +11,7 @@ pub(crate) struct Query(Vec<(String, String)>);
 
 impl Query {
     pub(crate) fn parse(text: &str) -> Query {
-        let pairs = text.split('&').filter_map(|pair| pair.split_once('='));
-        let read = |text: &str| decoded(&text.replace('+', " "));
-        Query(pairs.filter(|(_, value)| !value.is_empty()).map(|(name, value)| (read(name), read(value))).collect())
+        Query(form_urlencoded::parse(text.as_bytes()).into_owned().filter(|(_, value)| !value.is_empty()).collect())
     }
 
     pub(crate) fn get(&self, name: &str) -> Option<&str> {
@@ -39,8 +36,7 @@ impl Query {
 
 /// The body of a request as JSON; `null` when it has none.
 pub(crate) async fn body(request: &mut Request) -> Result<Value, Failure> {
-    let too_large = |_| Failure::new(413, "the request is too large");
-    let bytes = request.body().await.map_err(too_large)?;
+    let bytes = request.body().await?;
     if bytes.is_empty() {
         return Ok(Value::Null);
     }

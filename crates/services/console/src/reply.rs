@@ -51,6 +51,12 @@ impl Failure {
     }
 }
 
+impl From<http_server::Rejected> for Failure {
+    fn from(rejected: http_server::Rejected) -> Failure {
+        Failure::new(rejected.status, rejected.message)
+    }
+}
+
 impl From<Error> for Failure {
     fn from(error: Error) -> Failure {
         let status = match error.code() {

@@ -1,28 +1,30 @@
 //! SQL for the users of a console. The program that starts the console brings the language along.
 
+use crate::Service;
 use crate::mask::Masks;
 use crate::query::Query;
 use crate::reply::{Failure, LINES, Replied};
-use crate::{Desk, Service};
-use client::Client;
+use auth::Credentials;
 use http_server::{Body, Response, Sender};
 use serde_json::json;
 use std::fmt;
+use std::net::IpAddr;
 use std::pin::Pin;
-use std::rc::Rc;
 
 /// A statement, and who asks.
 pub struct Asked {
-    /// With the rights of the user.
-    pub client: Client,
+    /// The user's credentials, which the console has verified. `None` for an anonymous user.
+    pub credentials: Option<Credentials>,
+    /// The user's address.
+    pub host: IpAddr,
     /// The SQL, which changes nothing.
     pub statement: String,
     /// Topics with fields that nobody sees are not read.
     pub masks: Masks,
 }
 
-/// An answer on its way; an error is a sentence.
-pub type Answering = Pin<Box<dyn Future<Output = Result<(), String>>>>;
+/// A running statement. The user sees the message of its error.
+pub type Answering = Pin<Box<dyn Future<Output = std::io::Result<()>>>>;
 
 /// Answers statements, in JSON lines: `{"columns": [..]}`, then `{"row": [..]}` with a text for each column.
 pub trait Sql: Send + Sync + fmt::Debug {
@@ -30,19 +32,18 @@ pub trait Sql: Send + Sync + fmt::Debug {
     fn answer(&self, asked: Asked, lines: Sender) -> Answering;
 }
 
-pub(crate) async fn answer(service: &Service, desk: &Rc<Desk>, query: &Query) -> Replied {
-    let none = || Failure::new(501, "this console has no SQL");
+pub(crate) fn answer(service: &Service, credentials: Option<Credentials>, host: IpAddr, query: &Query) -> Replied {
+    let none = || Failure::new(501, "SQL is not available: install the thalweg-sql executable next to thalweg");
     let sql = service.settings.sql.as_ref().ok_or_else(none)?;
     let statement = query.get("statement").ok_or_else(|| Failure::wrong("`statement` is missing"))?;
-    let asked =
-        Asked { client: desk.client.clone(), statement: statement.to_owned(), masks: service.settings.masks.clone() };
+    let asked = Asked { credentials, host, statement: statement.to_owned(), masks: service.settings.masks.clone() };
     let (lines, body) = Body::in_pieces();
     let answering = sql.answer(asked, lines.clone());
     tokio::task::spawn_local(async move {
         let last = tokio::select! {
             answered = answering => match answered {
                 Ok(()) => json!({"end": {}}),
-                Err(why) => json!({"trouble": why}),
+                Err(error) => json!({"trouble": error.to_string()}),
             },
             // A query that follows its topics may have no row to notice it by.
             () = lines.closed() => return,

@@ -19,7 +19,7 @@ use http_server::{Listener, Request, Response};
 use reply::{Failure, Reply};
 use schema_formats::data::Reader;
 use schema_formats::openapi::{Served, served};
-use schema_registry::{Cluster, Entrance, Schemas, User, Users};
+use schema_registry::{AuthConfig, Cluster, Schemas, User, Users};
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::rc::Rc;
@@ -27,10 +27,10 @@ use std::time::Duration;
 use tokio::sync::{Mutex, OnceCell};
 
 /// Serves until the listener fails. Must run inside a `LocalSet`.
-pub async fn serve(listener: Listener, cluster: Cluster, entrance: Entrance) -> std::io::Error {
+pub async fn serve(listener: Listener, cluster: Cluster, auth_config: AuthConfig) -> std::io::Error {
     const SERVICE: &str = "thalweg-rest-proxy";
     let address = listener.address().to_string();
-    let users = Users::new(SERVICE, "RestProxy", entrance, &listener);
+    let users = Users::new(SERVICE, "RestProxy", auth_config, listener.is_public());
     let client = schema_registry::connect(cluster, SERVICE).await;
     let known = Rc::new(Known { client, schemas: OnceCell::new(), reader: Mutex::default(), address });
     let service = Rc::new(Service { users, known, proxies: RefCell::default() });
@@ -115,8 +115,8 @@ impl Proxy {
 }
 
 /// A request runs to its end, also when its client has gone away: see [`consumers`].
-async fn answer(service: Rc<Service>, request: Request) -> Response {
-    let user = match schema_registry::user_of(&service.users, &request).await {
+async fn answer(service: Rc<Service>, mut request: Request) -> Response {
+    let user = match schema_registry::user_of(&service.users, &mut request).await {
         Ok(user) => user,
         Err(response) => return response,
     };
@@ -153,7 +153,7 @@ async fn route(proxy: Rc<Proxy>, mut request: Request) -> Response {
         let base = proxy.base(&request);
         let body = match request.body().await {
             Ok(body) => body,
-            Err(response) => return response,
+            Err(rejected) => return rejected.into(),
         };
         let call = v3::Call { proxy: &proxy, base, method: &request.method, query: &request.query, body: &body };
         return call.route(rest).await.unwrap_or_else(Reply::from).into_response();

@@ -56,7 +56,10 @@ impl Stream<'_> {
     async fn run(&mut self, request: &mut Request) -> Option<()> {
         let mut held: Vec<u8> = Vec::new();
         loop {
-            let chunk = request.chunk().await.ok()?;
+            let chunk = match request.chunk().await {
+                Ok(chunk) => chunk,
+                Err(rejected) => return self.say(Failure::new(rejected.status.into(), rejected.message).json()).await,
+            };
             let is_end = chunk.is_none();
             let chunk = chunk.unwrap_or_default();
             held.extend_from_slice(&chunk);
@@ -74,6 +77,7 @@ impl Stream<'_> {
                 return self.say(Failure::new(400, format!("the body is not JSON: {why}")).json()).await;
             }
             self.flush().await?;
+            request.release_chunks(&held);
             if is_end {
                 return Some(());
             }

@@ -11,7 +11,7 @@ use crate::openapi::{Served, served};
 use crate::registry::{
     Change, Format, NewAssociation, NewSchema, Refusal, Selection, State, Version, WhichVersion, in_context,
 };
-pub use crate::text::decoded;
+pub use crate::text::{decoded, encoded};
 use request::{Asked, V1};
 pub use request::{Request, Response, segments};
 pub use rights::{Needed, Of};

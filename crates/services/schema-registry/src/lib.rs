@@ -24,7 +24,7 @@ use std::sync::Arc;
 use std::time::Duration;
 use topic::Topic;
 pub use topic::load;
-pub use users::{Anonymous, Audit, Decided, Entrance, Logins, User, Users, user_of};
+pub use users::{Anonymous, Audit, AuthConfig, Decided, Logins, User, Users, user_of};
 
 /// The pause before a cluster that is not there is tried again.
 const RETRY: Duration = Duration::from_millis(250);
@@ -82,9 +82,9 @@ impl Schemas {
 }
 
 /// Serves until the listener fails. Must run inside a `LocalSet`.
-pub async fn serve(listener: Listener, cluster: Cluster, entrance: Entrance) -> std::io::Error {
+pub async fn serve(listener: Listener, cluster: Cluster, auth_config: AuthConfig) -> std::io::Error {
     const SERVICE: &str = "thalweg-schema-registry";
-    let users = Rc::new(Users::new(SERVICE, "SchemaRegistry", entrance, &listener));
+    let users = Rc::new(Users::new(SERVICE, "SchemaRegistry", auth_config, listener.is_public()));
     let topic = Topic::open(connect(cluster, SERVICE).await);
     http_server::serve(listener, move |request| answer(Rc::clone(&topic), Rc::clone(&users), request)).await
 }
@@ -119,7 +119,7 @@ pub async fn connect_with(cluster: Cluster, channel: network::ChannelOptions) ->
 }
 
 async fn answer(topic: Rc<Topic>, users: Rc<Users>, mut request: Request) -> Response {
-    let user = match user_of(&users, &request).await {
+    let user = match user_of(&users, &mut request).await {
         Ok(user) => user,
         Err(response) => return response,
     };
@@ -130,7 +130,7 @@ async fn answer(topic: Rc<Topic>, users: Rc<Users>, mut request: Request) -> Res
     }
     let body = match request.body().await {
         Ok(body) => body,
-        Err(response) => return response,
+        Err(rejected) => return rejected.into(),
     };
     let asked = rest::Request {
         method: &request.method,

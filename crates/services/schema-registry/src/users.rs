@@ -5,8 +5,8 @@ use crate::Cluster;
 use auth::{Credentials, claimed_user};
 use authorizer::{Operation, Resource};
 use client::{Admin, Client, ClientOptions, Rights};
-use http_server::{Listener, Protection, Request};
-use network::{Channel, ChannelError, ChannelOptions, ClientSecurity, OnBehalfOf, TlsServer, UserLogin};
+use http_server::Request;
+use network::{Channel, ChannelError, ChannelOptions, ClientSecurity, OnBehalfOf, UserLogin};
 use schema_formats::registry::Refusal;
 use schema_formats::rest::{Needed, Of};
 use std::cell::RefCell;
@@ -28,41 +28,25 @@ const RIGHTS_MAX: usize = 10_000;
 /// Letters of a token that tell it from others.
 const TAIL: usize = 16;
 
-/// How the users of a service get to it, and on to the cluster.
+/// How a service authenticates its users, and how it connects to the cluster for them.
 #[derive(Clone)]
-pub struct Entrance {
+pub struct AuthConfig {
     /// The rights of requests without a user name.
     pub anonymous: Anonymous,
     /// How names, passwords and tokens are checked. Without it, they are ignored.
     pub logins: Option<Logins>,
-    /// The node's own connection, for a service in its process. With it, requests are authorized for the user's real
+    /// The node's own connection, for a service that a node has started. With it, requests are authorized for the user's real
     /// address. Without it, the brokers see the address of the service.
     pub node: Option<Cluster>,
     /// Is told of each decision on a user's rights.
     pub audit: Option<Audit>,
-    /// For a service whose address begins with `https://`.
-    pub tls: Option<Arc<TlsServer>>,
-    /// Others may reach a service where nobody can log in: the operator has said so.
-    pub may_be_insecure: bool,
 }
 
-impl Entrance {
-    /// For requests that nobody is asked for, on addresses of this machine.
+impl AuthConfig {
+    /// Creates a configuration without logins.
     #[must_use]
-    pub fn open(anonymous: Anonymous) -> Entrance {
-        Entrance { anonymous, logins: None, node: None, audit: None, tls: None, may_be_insecure: false }
-    }
-
-    /// Opens the listener of a service with these users.
-    ///
-    /// # Errors
-    /// As [`Listener::open`].
-    pub fn listen(&self, address: &str) -> Result<Listener, String> {
-        let (tls, may_be_insecure) = (self.tls.clone(), self.may_be_insecure);
-        Listener::open(
-            address,
-            &Protection { tls, users_log_in: self.logins.is_some(), may_be_insecure, ..Protection::default() },
-        )
+    pub fn open(anonymous: Anonymous) -> AuthConfig {
+        AuthConfig { anonymous, logins: None, node: None, audit: None }
     }
 }
 
@@ -145,7 +129,7 @@ pub struct Decided<'a> {
 pub struct Users {
     service: &'static str,
     api: &'static str,
-    entrance: Entrance,
+    auth_config: AuthConfig,
     /// By [`User::key`].
     known: RefCell<BTreeMap<String, Known>>,
 }
@@ -157,13 +141,13 @@ struct Known {
 }
 
 impl Users {
-    /// Creates the users of a service. `service` is its client ID, and `api` its name in the audit log. If other hosts
-    /// can reach `listener` and the cluster has logins, anonymous requests are rejected.
+    /// Creates the users of a service. `service` is its client ID, and `api` its name in the audit log. If the
+    /// service `is_public` and the cluster has logins, anonymous requests are rejected.
     #[must_use]
-    pub fn new(service: &'static str, api: &'static str, entrance: Entrance, listener: &Listener) -> Users {
-        let is_open = !listener.is_for_others() || entrance.logins.is_none();
-        let anonymous = if is_open { entrance.anonymous } else { Anonymous::Refused };
-        Users { service, api, entrance: Entrance { anonymous, ..entrance }, known: RefCell::default() }
+    pub fn new(service: &'static str, api: &'static str, auth_config: AuthConfig, is_public: bool) -> Users {
+        let is_open = !is_public || auth_config.logins.is_none();
+        let anonymous = if is_open { auth_config.anonymous } else { Anonymous::Refused };
+        Users { service, api, auth_config: AuthConfig { anonymous, ..auth_config }, known: RefCell::default() }
     }
 
     /// Authenticates a request that came from `host`, and returns its user.
@@ -171,10 +155,10 @@ impl Users {
     /// # Errors
     /// Returns 401 for invalid credentials, and 503 if the cluster cannot verify them.
     pub async fn find(&self, credentials: Option<Credentials>, host: IpAddr) -> Result<Rc<User>, Refusal> {
-        let credentials = credentials.filter(|_| self.entrance.logins.is_some());
-        let login = self.entrance.logins.as_ref().zip(credentials.as_ref());
+        let credentials = credentials.filter(|_| self.auth_config.logins.is_some());
+        let login = self.auth_config.logins.as_ref().zip(credentials.as_ref());
         let mut key = login.map(|(logins, credentials)| logins.key(credentials)).unwrap_or_default();
-        if self.entrance.node.is_some() {
+        if self.auth_config.node.is_some() {
             key = format!("{host} {key}");
         }
         let remembered = |fresh: bool| {
@@ -186,7 +170,7 @@ impl Users {
         if let Some(user) = remembered(true) {
             return Ok(user);
         }
-        let cluster = match (login, &self.entrance.anonymous) {
+        let cluster = match (login, &self.auth_config.anonymous) {
             (Some((logins, credentials)), _) => self.show(logins, credentials).await.map(Some),
             (None, Anonymous::Refused) => Err(Refusal::new(401, "log in with a name and a password of the cluster")),
             (None, Anonymous::Client(cluster)) => Ok(Some(cluster.clone())),
@@ -225,7 +209,7 @@ impl Users {
             Client::connect(bootstrap, ClientOptions { channel, api_timeout: crate::writer::PATIENCE }).await
         };
         let mut principal = format!("User:{name}");
-        let client = match (login, &self.entrance.node) {
+        let client = match (login, &self.auth_config.node) {
             (None, _) => None,
             (Some(login), None) => {
                 Some(connect(&login.bootstrap, self.channel(login.security)).await.map_err(unreachable)?)
@@ -239,8 +223,9 @@ impl Users {
                 Some(client)
             }
         };
-        let audit = self.entrance.audit.clone();
-        Ok(User { principal, key, client, rights: RefCell::default(), api: self.api, audit })
+        let audit = self.auth_config.audit.clone();
+        let account = (name != "ANONYMOUS").then(|| Arc::from(&*principal));
+        Ok(User { principal, account, key, client, rights: RefCell::default(), api: self.api, audit })
     }
 
     /// Logs in to the cluster once, and says how it was done.
@@ -270,6 +255,8 @@ impl Users {
 /// Somebody who may do something.
 pub struct User {
     principal: String,
+    /// The name that the memory of requests is charged to. `None` for an anonymous user.
+    account: Option<Arc<str>>,
     key: String,
     /// `None` for one who may do what the service may.
     client: Option<Client>,
@@ -285,6 +272,14 @@ impl fmt::Display for User {
 }
 
 impl User {
+    /// Lets `request` use this user's limits on body size and memory.
+    ///
+    /// # Errors
+    /// See [`Request::set_authenticated`].
+    pub fn admit(&self, request: &mut Request) -> Result<(), http_server::Rejected> {
+        request.set_authenticated(self.account.clone())
+    }
+
     /// Tells his login from all others that are known.
     #[must_use]
     pub fn key(&self) -> &str {
@@ -358,15 +353,16 @@ impl User {
     }
 }
 
-/// The user who sent a request, or the answer to somebody who is none.
+/// Authenticates a request and returns its user.
 ///
 /// # Errors
-/// That answer.
-pub async fn user_of(users: &Users, request: &Request) -> Result<Rc<User>, http_server::Response> {
-    let found = users.find(request.credentials()?, request.from).await;
-    found.map_err(|refusal| {
+/// Returns the response for invalid credentials, or for a user over the memory budget.
+pub async fn user_of(users: &Users, request: &mut Request) -> Result<Rc<User>, http_server::Response> {
+    let user = users.find(request.credentials()?, request.from).await.map_err(|refusal| {
         let refused = schema_formats::rest::Response::refusal("application/json", &refusal);
         let (status, content_type) = (refused.status, refused.content_type.map(str::to_owned));
         http_server::Response { status, content_type, body: http_server::Body::from(refused.body) }
-    })
+    })?;
+    user.admit(request)?;
+    Ok(user)
 }

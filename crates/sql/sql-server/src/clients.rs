@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::permissions::User;
 use crate::session::Session;
 use auth::Accounts;
-use http_server::Stream;
+use http_server::{Limits, Listener, Stream};
 use login::Opened;
 use network::TlsServer;
 use pgwire::{Catalog, Column, Connection, Datum, Demand, Key, Kind};
@@ -20,24 +20,23 @@ use sql_planner::Outcome;
 use std::cell::RefCell;
 use std::collections::BTreeMap;
 use std::io;
-use std::net::IpAddr;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
 use std::time::Duration;
 use tables::{Declared, Table};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::{TcpListener, TcpStream};
-use tokio::sync::{Notify, Semaphore};
+use tokio::sync::Notify;
 use words::Words;
 
-/// More clients wait until another one has gone.
-const CLIENTS_MAX: usize = 100;
+/// The maximum number of sessions, as `max_connections` defaults to in PostgreSQL.
+const SESSIONS_MAX: usize = 100;
 
-/// A client has so long to log in (`authentication_timeout`).
-const LOGIN_MAX: Duration = Duration::from_secs(60);
-
-/// The pause after a failed accept(2), for example while the process has no free file descriptor.
-const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+/// Returns the limits for a Postgres listener. One address can use at most half of the sessions.
+#[must_use]
+pub fn postgres_limits(http: &Limits) -> Limits {
+    let connections_per_address = http.connections_per_address.min(SESSIONS_MAX / 2);
+    Limits { connections: SESSIONS_MAX, connections_per_address, ..http.clone() }
+}
 
 /// The state that all connections share.
 struct Server {
@@ -51,45 +50,24 @@ struct Server {
 /// Serves Postgres clients. With `accounts` they must authenticate, and with `tls` they can request TLS. Returns only
 /// if the listener cannot be used. Must run inside a `LocalSet`.
 pub async fn answer_postgres(
-    listener: std::net::TcpListener,
+    listener: Listener,
     session: Session,
     accounts: Option<Arc<dyn Accounts + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
 ) -> io::Error {
-    let listener = match TcpListener::from_std(listener) {
-        Ok(listener) => listener,
-        Err(error) => return error,
-    };
     let server = Rc::new(Server { session, accounts, tls, cancellations: RefCell::default() });
-    let slots = Arc::new(Semaphore::new(CLIENTS_MAX));
-    loop {
-        let slot = slots.clone().acquire_owned().await.expect("the semaphore is never closed");
-        let (stream, host) = match listener.accept().await {
-            Ok((stream, from)) => (stream, from.ip().to_canonical()),
-            Err(error) => {
-                tracing::warn!(%error, "failed to accept a Postgres connection");
-                tokio::time::sleep(ACCEPT_BACKOFF).await;
-                continue;
-            }
-        };
-        let server = Rc::clone(&server);
-        tokio::task::spawn_local(async move {
-            if let Err(error) = server.serve(stream, host).await {
-                tracing::debug!(%error, "Postgres connection closed");
-            }
-            drop(slot);
-        });
-    }
+    listener.accept_all(move |stream| Rc::clone(&server).serve(stream)).await
 }
 
 impl Server {
-    async fn serve(&self, stream: TcpStream, host: IpAddr) -> io::Result<()> {
+    async fn serve(self: Rc<Self>, stream: Stream) -> io::Result<()> {
+        let host = stream.connection().address();
         // The first half is shown as a process ID, which clients expect to be positive.
         let [id, secret] = [network::random_bytes(), network::random_bytes()].map(i32::from_be_bytes);
         let key = (id & i32::MAX, secret);
         let accounts = self.accounts.as_deref().map(|accounts| accounts as &dyn Accounts);
-        match tokio::time::timeout(LOGIN_MAX, login::open(stream, key, accounts, self.tls.clone())).await?? {
-            Opened::Session(stream, connection) => {
+        match login::open(stream, key, accounts, self.tls.clone()).await? {
+            Opened::Session(stream, connection, _busy) => {
                 let cancelled = Rc::new(Notify::new());
                 self.cancellations.borrow_mut().retain(|_, other| other.strong_count() > 0);
                 self.cancellations.borrow_mut().insert(key, Rc::downgrade(&cancelled));

@@ -22,7 +22,7 @@ mod threads;
 mod time;
 mod topics;
 
-pub use clients::answer_postgres;
+pub use clients::{answer_postgres, postgres_limits};
 pub use engine::{Engine, Entry};
 pub use error::Error;
 pub use feed::{Patience, Sink};

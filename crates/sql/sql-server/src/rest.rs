@@ -12,7 +12,7 @@ use crate::session::Session;
 use client::Client;
 use http_server::{Body, Listener, Request, Response};
 use rows::{Form, Rows};
-use schema_registry::{Entrance, User, Users};
+use schema_registry::{AuthConfig, User, Users};
 use serde_json::{Value as Json, json};
 use sql_planner::{Answer, Outcome};
 use std::cell::{Cell, RefCell};
@@ -33,9 +33,9 @@ const FAILED: u32 = 50000;
 const VERSION: &str = "0.29.0";
 
 /// Serves until the listener fails. Must run inside a `LocalSet`.
-pub async fn serve(listener: Listener, entry: Entry, entrance: Entrance) -> std::io::Error {
+pub async fn serve(listener: Listener, entry: Entry, auth_config: AuthConfig) -> std::io::Error {
     const SERVICE: &str = "thalweg-sql";
-    let users = Users::new(SERVICE, "Sql", entrance, &listener);
+    let users = Users::new(SERVICE, "Sql", auth_config, listener.is_public());
     let client = schema_registry::connect(entry.cluster().clone(), SERVICE).await;
     let rest = Rc::new(Rest { users, client, entry, following: RefCell::default(), queries: Cell::new(0) });
     http_server::serve(listener, move |request| answer(Rc::clone(&rest), request)).await
@@ -95,13 +95,13 @@ fn reply(status: u16, body: &Json) -> Response {
 }
 
 async fn answer(rest: Rc<Rest>, mut request: Request) -> Response {
-    let user = match schema_registry::user_of(&rest.users, &request).await {
+    let user = match schema_registry::user_of(&rest.users, &mut request).await {
         Ok(user) => user,
         Err(response) => return response,
     };
     let body = match request.body().await {
         Ok(body) => body,
-        Err(response) => return response,
+        Err(rejected) => return rejected.into(),
     };
     let asker = (user, request.from);
     let answered = match (request.method.as_str(), request.path.trim_end_matches('/')) {

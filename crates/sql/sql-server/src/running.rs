@@ -379,7 +379,7 @@ impl Work {
 /// Deletes what an application has left.
 async fn forget(client: Client, application: &str, options: &Options) {
     // Other processes may still be at work; the last one deletes.
-    if let Err(error) = streams::reset(&Admin::new(client), application).await {
+    if let Err(error) = Admin::new(client).reset_streams_application(application).await {
         tracing::debug!(%error, "the topics of {application} stay for now");
     }
     if let Some(Err(error)) = options.home.as_ref().map(|home| home.forget(application)) {

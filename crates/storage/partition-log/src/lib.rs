@@ -41,8 +41,8 @@ pub use file_names::offset_of_file;
 pub use folder::Folder;
 pub use index::{OffsetEntry, TimeEntry, TxnEntry};
 pub use log::{
-    Appended, ClosedSegment, Dirt, FoundTimestamp, LeftOut, Log, LogConfig, LogOptions, Recovery, RecoveryWatch,
-    SegmentFiles, SegmentIndexes, Slice, is_moved, unmark_moved,
+    Appended, ClosedSegment, Dirt, DisabledSafetyChecks, FoundTimestamp, Log, LogConfig, LogOptions, Recovery,
+    RecoveryWatch, SegmentFiles, SegmentIndexes, Slice, is_moved, unmark_moved,
 };
 pub use mem_disk::{DiskFault, FaultyMemDisk};
 pub use open_files::BoundedDisk;

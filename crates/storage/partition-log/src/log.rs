@@ -43,15 +43,15 @@ pub use tiered::{ClosedSegment, SegmentFiles, SegmentIndexes};
 
 /// Measures of recovery that are left out, so that a test can show that it would notice. The product leaves out none.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct LeftOut {
+pub struct DisabledSafetyChecks {
     /// Indexes above the recovery point are taken as they are found.
-    pub index_rebuild: bool,
+    pub skip_index_rebuild: types::NegativeControl,
     /// A torn tail stays where it is.
-    pub torn_tail_cut: bool,
+    pub skip_torn_tail_truncation: types::NegativeControl,
     /// Producers are what the last snapshot says.
-    pub producer_replay: bool,
+    pub skip_producer_replay: types::NegativeControl,
     /// The cleaner takes the records of aborted transactions for committed ones.
-    pub aborted_records: bool,
+    pub skip_aborted_record_check: types::NegativeControl,
 }
 
 /// The settings of a log, from its topic's configs.
@@ -90,7 +90,7 @@ pub struct LogConfig {
     /// `max.decompressed.message.bytes`: what one record of a compressed batch may hold when it is looked up by time.
     pub decompressed_bytes_max: usize,
     /// Nothing, but in negative controls.
-    pub left_out: LeftOut,
+    pub disabled_checks: DisabledSafetyChecks,
 }
 
 impl Default for LogConfig {
@@ -113,7 +113,7 @@ impl Default for LogConfig {
             file_delete_delay_ms: 60_000,
             producer_id_expiration_ms: 86_400_000,
             decompressed_bytes_max: i32::MAX as usize - 8,
-            left_out: LeftOut::default(),
+            disabled_checks: DisabledSafetyChecks::default(),
         }
     }
 }

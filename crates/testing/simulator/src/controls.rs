@@ -9,7 +9,7 @@ use protocol::ApiKey;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::wire::{Decode, Reader};
 use remote_storage::StoreFaults;
-use server::LeftOut;
+use server::DisabledSafetyChecks;
 
 /// A measure that is left out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -135,20 +135,20 @@ impl Control {
     }
 
     /// The measures that the node leaves out.
-    pub(crate) fn left_out(self) -> LeftOut {
-        LeftOut {
-            logs: partition_log::LeftOut {
-                index_rebuild: self == Control::IndexTrusted,
-                torn_tail_cut: self == Control::TornTailAccepted,
-                producer_replay: self == Control::ProducersNotRebuilt,
-                aborted_records: self == Control::AbortedCleaned,
+    pub(crate) fn disabled_checks(self) -> DisabledSafetyChecks {
+        DisabledSafetyChecks {
+            logs: partition_log::DisabledSafetyChecks {
+                skip_index_rebuild: types::NegativeControl::new(self == Control::IndexTrusted),
+                skip_torn_tail_truncation: types::NegativeControl::new(self == Control::TornTailAccepted),
+                skip_producer_replay: types::NegativeControl::new(self == Control::ProducersNotRebuilt),
+                skip_aborted_record_check: types::NegativeControl::new(self == Control::AbortedCleaned),
             },
-            replicas: replication::LeftOut {
-                wished_count: self == Control::WishedIsrIgnored,
-                join_complete: self == Control::JoinedTooEarly,
-                durable_only: self == Control::FollowerUnsynced,
+            replicas: replication::DisabledSafetyChecks {
+                skip_pending_isr_members: types::NegativeControl::new(self == Control::WishedIsrIgnored),
+                skip_catch_up_before_join: types::NegativeControl::new(self == Control::JoinedTooEarly),
+                skip_durability_of_high_watermark: types::NegativeControl::new(self == Control::FollowerUnsynced),
             },
-            lost_replicas_wait: self == Control::WipedReplicaLeads,
+            skip_lost_replica_wait: types::NegativeControl::new(self == Control::WipedReplicaLeads),
         }
     }
 }

@@ -143,7 +143,7 @@ impl Machine {
             tiers,
             seed: self.seeds.next_u64(),
             write_ahead_bytes: if self.is_alone { partition_log::AREA_BYTES } else { WRITE_AHEAD_BYTES },
-            left_out: self.control.map(Control::left_out).unwrap_or_default(),
+            disabled_checks: self.control.map(Control::disabled_checks).unwrap_or_default(),
             release_memory: |_| {},
         };
         let node = SteppedNode::start(startup.config, &environment).map_err(|error| error.to_string())?;

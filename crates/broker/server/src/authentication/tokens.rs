@@ -2,7 +2,7 @@
 
 use auth::{BearerRules, BearerToken, KeySet, Mechanism, login_module};
 use config::NodeConfig;
-use network::{TlsClient, TlsSettings, ask_over_https};
+use network::{TlsClient, TlsSettings, fetch_from_provider};
 use parking_lot::Mutex;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -31,7 +31,7 @@ enum Source {
     /// In a file that somebody else renews; when it was changed that they are from.
     File(PathBuf, Mutex<Option<SystemTime>>),
     /// At the provider, which is asked again after this time; when it was asked last.
-    Https { url: String, tls: Box<TlsClient>, every: Duration, asked: Mutex<Option<Instant>> },
+    Https { url: String, tls: Arc<TlsClient>, every: Duration, asked: Mutex<Option<Instant>> },
 }
 
 impl Provider {
@@ -94,7 +94,8 @@ impl Provider {
                 tls.refresh();
                 let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
                 let runtime = runtime.map_err(|error| wrong(error.to_string()))?;
-                runtime.block_on(ask_over_https(tls, url, None)).map_err(wrong)?
+                let keys = runtime.block_on(fetch_from_provider(tls, url, None));
+                keys.map_err(|error| wrong(error.to_string()))?.to_vec()
             }
         };
         *self.keys.lock() = Some(Arc::new(KeySet::parse(&text).map_err(wrong)?));
@@ -147,7 +148,7 @@ fn source<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<Source, String>
     let every = value("sasl.oauthbearer.jwks.endpoint.refresh.ms").and_then(|millis| millis.parse().ok());
     Ok(Source::Https {
         url: url.to_owned(),
-        tls: Box::new(TlsClient::new(settings)?),
+        tls: Arc::new(TlsClient::new(settings)?),
         every: Duration::from_millis(every.unwrap_or(3_600_000)),
         asked: Mutex::default(),
     })

@@ -109,7 +109,8 @@ fn partitions(
 ) -> Arc<Partitions> {
     let ahead = Ahead::new(Arc::clone(&environment.workers), Arc::clone(progress));
     let clock = Arc::clone(&environment.clock);
-    let partitions = Partitions::new(config, Arc::clone(handles), found, ahead, environment.left_out, clock, rng);
+    let partitions =
+        Partitions::new(config, Arc::clone(handles), found, ahead, environment.disabled_checks, clock, rng);
     let partitions = Arc::new(partitions);
     for (at, handle) in handles.iter().enumerate() {
         let partitions = Arc::downgrade(&partitions);

@@ -29,7 +29,7 @@ pub struct Environment {
     /// Bytes of each half of a log dir's write-ahead file.
     pub write_ahead_bytes: u64,
     /// Measures of safety that it leaves out: none, but in negative controls.
-    pub left_out: LeftOut,
+    pub disabled_checks: DisabledSafetyChecks,
     /// Gives memory that is free in this process back to the system. Memory that the calling thread has freed is given
     /// back at once when `all` is true, else only when it was free for a while. Called after work that needs much for a
     /// short time.
@@ -47,13 +47,13 @@ pub struct TiersOutside {
 
 /// Measures that a node leaves out, so that a test can show that it would notice.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct LeftOut {
+pub struct DisabledSafetyChecks {
     /// Of its logs.
-    pub logs: partition_log::LeftOut,
+    pub logs: partition_log::DisabledSafetyChecks,
     /// Of its replicas.
-    pub replicas: replication::LeftOut,
+    pub replicas: replication::DisabledSafetyChecks,
     /// A replica whose log dir is gone is not made anew while the partition counts on it (R47).
-    pub lost_replicas_wait: bool,
+    pub skip_lost_replica_wait: types::NegativeControl,
 }
 
 /// The connections of a node to the others. A node answers the requests of one connection in their order, so requests
@@ -167,7 +167,7 @@ impl Environment {
             workers: Arc::new(Threads),
             seed,
             write_ahead_bytes: partition_log::AREA_BYTES,
-            left_out: LeftOut::default(),
+            disabled_checks: DisabledSafetyChecks::default(),
             release_memory: |_| {},
         }
     }

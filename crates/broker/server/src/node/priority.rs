@@ -35,7 +35,7 @@ fn set(attributes: Attributes) -> bool {
 }
 
 /// Lets the threads that serve clients go before the calling one.
-pub fn give_way() {
+pub(crate) fn give_way() {
     // The whole process may have been started to give way by more.
     let nice = rustix::process::getpriority_process(None).map_or(GIVES_WAY, |nice| nice.max(GIVES_WAY));
     if !set(Attributes { nice, runtime: TURN.as_nanos() as u64, ..Attributes::default() }) {

@@ -8,7 +8,7 @@ use crate::broker::Broker;
 use metadata::MetadataImage;
 use std::fmt::Display;
 use std::sync::Arc;
-use telemetry::{Counter, Exposition, Gauge, Metrics, TopicTraffic};
+use telemetry::{Counter, Exposition, Gauge, Metrics, ServiceStatus, TopicTraffic};
 use types::NodeId;
 
 /// Metrics as text.
@@ -17,12 +17,13 @@ pub(crate) fn render(metrics: &Metrics) -> String {
 }
 
 /// All metrics as text. Other nodes may be asked what groups have left in their partitions.
-pub(crate) async fn text(broker: &Arc<Broker>) -> String {
+pub(crate) async fn text(broker: &Arc<Broker>, services: &[ServiceStatus]) -> String {
     measure(broker);
     let image = broker.image();
     let series_max = usize::try_from(broker.config.number("thalweg.metrics.series.max")).unwrap_or(0);
     let mut out = Exposition::new(series_max);
     process::write(&mut out);
+    process::write_services(services, &mut out);
     of_node(broker, &image, &mut out);
     of_traffic(broker, &image, &mut out);
     let places = groups::write(broker, series_max, &mut out).await;

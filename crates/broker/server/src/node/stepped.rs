@@ -291,7 +291,7 @@ impl SteppedNode {
     /// Renders the `/metrics` page.
     pub fn scrape(&self) -> impl Future<Output = String> + use<> {
         let broker = Arc::clone(&self.broker);
-        async move { super::scrape::text(&broker).await }
+        async move { super::scrape::text(&broker, &[]).await }
     }
 
     /// Starts the task that samples consumer lag. It stops when the returned sender is dropped.

@@ -214,7 +214,8 @@ impl Partitions {
         log.attach(Arc::clone(&handle.write_ahead), id);
         // Deleted records were committed, whatever the older checkpoint says (R13).
         let high_watermark = high_watermark.max(log.log_start());
-        let replica = Replica::new(self.node, true, log.log_end(), high_watermark).without(self.left_out.replicas);
+        let replica =
+            Replica::new(self.node, true, log.log_end(), high_watermark).without(self.disabled_checks.replicas);
         let home = Arc::clone(&self.homes[at]);
         let index = tp.partition.0;
         let traffic = Arc::clone(self.traffic.lock().entry(id).or_default());

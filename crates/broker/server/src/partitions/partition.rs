@@ -565,7 +565,7 @@ pub(crate) fn log_config(config: &TopicConfig, producer_id_expiration_ms: i64) -
         file_delete_delay_ms: config.file_delete_delay_ms,
         producer_id_expiration_ms,
         decompressed_bytes_max: config.decompressed_bytes_max,
-        left_out: partition_log::LeftOut::default(),
+        disabled_checks: partition_log::DisabledSafetyChecks::default(),
     }
 }
 

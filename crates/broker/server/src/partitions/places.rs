@@ -119,7 +119,8 @@ impl Partitions {
     /// everything. While a log dir has failed, the replica waits for that one, as in Kafka.
     pub(super) fn may_copy_anew(&self, partition: &PartitionRegistration) -> bool {
         let is_counted_on = partition.isr.contains(&self.node) || partition.elr.contains(&self.node);
-        let is_spare = (partition.leader != NodeId::NONE && !is_counted_on) || self.left_out.lost_replicas_wait;
+        let is_spare = (partition.leader != NodeId::NONE && !is_counted_on)
+            || self.disabled_checks.skip_lost_replica_wait.is_active();
         is_spare && self.is_registered.load(Ordering::Acquire) && !self.dirs.iter().any(LogDirHandle::is_offline)
     }
 

@@ -113,7 +113,7 @@ impl Audit {
 }
 
 /// A decision on somebody's rights, as the log tells it.
-pub struct Decision<'a> {
+pub(crate) struct Decision<'a> {
     /// The user.
     pub principal: authorizer::Principal<'a>,
     /// Where he is.

@@ -386,7 +386,7 @@ fn sampler_ms() -> f64 {
     spent.filter_map(|spent| spent.split(' ').next()?.parse::<f64>().ok()).sum::<f64>() / 1e6
 }
 
-/// `THALWEG_LAG_GROUPS=1000 cargo test --profile release-lite -p thalweg-server --test cluster sampled -- --nocapture`
+/// `THALWEG_LAG_GROUPS=1000 cargo test --release -p thalweg-server --test cluster sampled -- --nocapture`
 /// tells the cost of a thousand groups that read 10 topics with 100 partitions. Half of them are behind.
 #[tokio::test]
 async fn every_group_is_sampled_each_minute() {

@@ -3,11 +3,11 @@
 mod roles;
 mod why;
 
-use crate::examples::examples;
-use crate::options::{Connection, Format};
-use crate::output::{self, Failure};
 use authorizer::{Acl, Filter, Operation, Pattern, PatternFilter, Permission, ResourceType};
 use clap::{Args, Subcommand};
+use cli_common::examples;
+use cli_common::options::{Connection, Format};
+use cli_common::output::{self, Failure};
 use client::Admin;
 use roles::Rights;
 use serde_json::json;

@@ -9,10 +9,10 @@ mod produce;
 mod round_trip;
 
 use crate::cmd::produce::Sending;
-use crate::examples::examples;
-use crate::options::{Connection, Format};
-use crate::output::{self, Failure, grouped, size};
 use clap::Subcommand;
+use cli_common::examples;
+use cli_common::options::{Connection, Format};
+use cli_common::output::{self, Failure, grouped, size};
 use latencies::Latencies;
 use serde_json::json;
 use tokio::time::Duration;

@@ -6,10 +6,10 @@ mod health;
 mod look;
 mod moves;
 
-use crate::examples::examples;
-use crate::options::{Connection, Format, feature};
-use crate::output::{self, Failure};
 use clap::Subcommand;
+use cli_common::examples;
+use cli_common::options::{Connection, Format, feature};
+use cli_common::output::{self, Failure};
 use client::{Admin, FeatureLevel};
 use metadata::MetadataVersion;
 use moves::Aim;

@@ -1,10 +1,10 @@
 //! `thalweg config`.
 
 use crate::cmd::no_effect;
-use crate::examples::examples;
-use crate::options::{Connection, Format, name_and_value};
-use crate::output::{self, Failure};
 use clap::{Args, Subcommand};
+use cli_common::examples;
+use cli_common::options::{Connection, Format, name_and_value};
+use cli_common::output::{self, Failure};
 use client::{Admin, ConfigResource};
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -6,11 +6,11 @@ mod sharing;
 
 use crate::cmd::produce::unescape;
 use crate::cmd::schema::records::Decoding;
-use crate::examples::examples;
-use crate::options::{Connection, Format};
-use crate::output::Failure;
 use crate::position::{Position, position};
 use clap::{Args, ValueEnum};
+use cli_common::examples;
+use cli_common::options::{Connection, Format};
+use cli_common::output::Failure;
 use client::Isolation;
 use print::{Line, Printer};
 use reading::Reading;

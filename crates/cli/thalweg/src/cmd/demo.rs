@@ -6,22 +6,22 @@ mod accounts;
 mod group;
 mod nodes;
 mod rides;
-mod surge;
 mod tiered;
 
-use crate::options::{LogOptions, name_and_value};
-use crate::output::{Failure, grouped, line, size};
-use crate::program;
-use crate::time::now_millis;
+use super::server::children::start_demo_console;
 use clap::Args;
+use cli_common::options::{LogOptions, name_and_value};
+use cli_common::output::{Failure, grouped, line, size};
+use cli_common::program;
+use cli_common::time::now_millis;
 use config::Properties;
-use http_server::Service;
+use indicatif::{ProgressBar, ProgressStyle};
 use nodes::{Killed, Nodes, aside};
 use rides::{Plan, Report};
-use schema_registry::{Anonymous, Cluster, Entrance};
+use rustix::process::Signal;
 use server::Node;
+use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
-use std::sync::Arc;
 
 /// Names that are tried for a folder of our own.
 const TEMPORARY_MAX: u32 = 100;
@@ -118,23 +118,9 @@ fn run_one(command: &Demo, data: &Path) -> Result<(), Failure> {
         let stopped = node.shutdown().map_err(|error| Failure::said(format!("the node did not stop cleanly: {error}")));
         return outcome.and(stopped);
     }
-    let console = start_console(&bootstrap)?;
-    print_next_steps(&command.topic, &bootstrap, &console)?;
+    let (console, url) = start_demo_console(&bootstrap)?;
+    print_next_steps(&command.topic, &bootstrap, &url)?;
     super::server::serve(node, || drop(console))
-}
-
-/// The cluster's web page, at the usual port where that is free.
-fn start_console(bootstrap: &str) -> Result<Service, Failure> {
-    let start = |listen| {
-        let cluster = Cluster { bootstrap: bootstrap.to_owned(), security: None };
-        super::schema_registry::start_console(
-            listen,
-            cluster,
-            Entrance::open(Anonymous::Trusted),
-            console::Settings::default(),
-        )
-    };
-    start("127.0.0.1:8080").or_else(|_| start("127.0.0.1:0"))
 }
 
 /// The events through a node that keeps only the newest on its disk.
@@ -162,6 +148,7 @@ fn run_tiered(command: &Demo, data: &Path) -> Result<(), Failure> {
 
 /// Surge pricing, on a node of its own or on a cluster.
 fn run_surge(command: &Demo) -> Result<(), Failure> {
+    let program = cli_common::sql::executable()?;
     let data = Data::new(command.data.as_deref())?;
     // The node's folder is for topics alone.
     let (topics, state) = (data.path.join("node"), data.path.join("streams"));
@@ -172,9 +159,16 @@ fn run_surge(command: &Demo) -> Result<(), Failure> {
     let own = node.as_ref().map(|node| node.bound().to_string());
     let bootstrap = command.bootstrap.clone().or(own).unwrap_or_default();
     line(format_args!("prices come from the topics of {bootstrap}; Ctrl-C ends it\n"))?;
-    let (once, in_sql) = (command.once, command.sql);
-    let job =
-        async { aside("surge", move || surge::run(&bootstrap, &state, in_sql, once))?.await.map_err(nodes::broken)? };
+    let flags = [("--sql", command.sql), ("--once", command.once)].into_iter().filter(|(_, is_set)| *is_set);
+    let mut application = tokio::process::Command::new(&program);
+    application.arg("surge-demo").arg(&bootstrap).arg(&state).args(flags.map(|(flag, _)| flag)).kill_on_drop(true);
+    let job = async {
+        match application.status().await {
+            Ok(status) if status.success() || status.signal() == Some(Signal::INT.as_raw()) => Ok(()),
+            Ok(status) => Err(Failure::said(format!("the surge application failed ({status})"))),
+            Err(error) => Err(Failure::said(format!("cannot run {}: {error}", program.display()))),
+        }
+    };
     let tell = || node.iter().for_each(super::server::tell_state);
     let outcome = super::server::on_a_signal_or(tell, job).and_then(|ended| ended.unwrap_or(Ok(())));
     let stopped = node.map_or(Ok(()), |node| {
@@ -202,9 +196,9 @@ fn run_several(command: &Demo, count: i32, data: &Path) -> Result<(), Failure> {
         return Ok(());
     }
     let first = bootstrap.split(',').next().unwrap_or(&bootstrap);
-    let console = start_console(&bootstrap)?;
-    print_next_steps(&command.topic, first, &console)?;
-    super::server::on_a_signal_or(say, std::future::pending::<()>()).map(drop)
+    let (console, url) = start_demo_console(&bootstrap)?;
+    print_next_steps(&command.topic, first, &url)?;
+    super::server::on_a_signal_or(say, std::future::pending::<()>()).map(|_| drop(console))
 }
 
 /// The events of the story.
@@ -221,11 +215,16 @@ fn play(plan: &Plan) -> Result<Played, Failure> {
 }
 
 fn go_on(plan: &Plan, rides: Report) -> Result<Played, Failure> {
-    Ok(Played { rides, event: plan.example(), group: group::run(plan)?, accounts: accounts::run(plan)? })
+    plan.progress.set_message("rebalancing a group");
+    let group = group::run(plan)?;
+    plan.progress.set_message("running transactions");
+    let accounts = accounts::run(plan)?;
+    plan.progress.finish_and_clear();
+    Ok(Played { rides, event: plan.example(), group, accounts })
 }
 
-fn print_next_steps(topic: &str, bootstrap: &str, console: &Service) -> Result<(), Failure> {
-    line(format_args!("\nIt serves on. Its web page: {}", console.url()))?;
+fn print_next_steps(topic: &str, bootstrap: &str, console_url: &str) -> Result<(), Failure> {
+    line(format_args!("\nIt serves on. Its web page: {console_url}"))?;
     line("Or copy one of these into another terminal:")?;
     let (thalweg, topic) = (program::this(), program::quoted(topic));
     let at = if bootstrap == DEFAULT_ADDRESS { String::new() } else { format!(" -b {bootstrap}") };
@@ -303,8 +302,16 @@ fn plan(command: &Demo, bootstrap: &str) -> Plan {
         began_ms: now_millis().unsigned_abs(),
         replicas: 1,
         configs: &[],
-        sent: Arc::default(),
+        progress: progress_bar(command.records),
     }
+}
+
+/// Creates the bar that counts sent events. It is drawn only if standard error is a terminal.
+fn progress_bar(records: u64) -> ProgressBar {
+    let style = ProgressStyle::with_template("{msg:<22} {wide_bar} {human_pos}/{human_len} rides  {elapsed}");
+    let bar = ProgressBar::new(records).with_style(style.expect("the template is valid"));
+    bar.enable_steady_tick(std::time::Duration::from_millis(200));
+    bar.with_message("sending and checking").with_finish(indicatif::ProgressFinish::AndClear)
 }
 
 /// The story, a line each.

@@ -4,11 +4,11 @@ mod configs;
 mod machine;
 mod reach;
 
-use crate::examples::examples;
-use crate::options::{Connection, Format};
-use crate::output::{self, Failure, size};
-use crate::time::now_millis;
 use clap::Args;
+use cli_common::examples;
+use cli_common::options::{Connection, Format};
+use cli_common::output::{self, Failure, size};
+use cli_common::time::now_millis;
 use client::{Admin, Client};
 use serde_json::json;
 use std::path::PathBuf;

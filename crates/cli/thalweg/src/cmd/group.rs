@@ -5,10 +5,10 @@ mod journal;
 mod lag;
 mod reset;
 
-use crate::examples::examples;
-use crate::options::{Connection, Format};
-use crate::output::{self, Failure};
 use clap::Subcommand;
+use cli_common::examples;
+use cli_common::options::{Connection, Format};
+use cli_common::output::{self, Failure};
 use client::Admin;
 use serde_json::json;
 use types::ErrorCode;

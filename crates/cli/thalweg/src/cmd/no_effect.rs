@@ -1,6 +1,6 @@
 //! Configs that a node of ours keeps and does not honour yet: a command that sets one says so.
 
-use crate::output::Failure;
+use cli_common::output::Failure;
 use client::{Admin, ConfigResource};
 use config::{Honoured, Row};
 

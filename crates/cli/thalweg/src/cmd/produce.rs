@@ -7,12 +7,12 @@ mod json;
 mod sending;
 
 use crate::cmd::schema::records::{Encoder, Encoding};
-use crate::examples::examples;
-use crate::options::{Connection, Format, name_and_value};
-use crate::output::{self, Failure, Progress};
-use crate::signals::Endings;
-use crate::time::now_millis;
 use clap::{Args, ValueEnum};
+use cli_common::examples;
+use cli_common::options::{Connection, Format, name_and_value};
+use cli_common::output::{self, Failure, Progress};
+use cli_common::signals::Endings;
+use cli_common::time::now_millis;
 use client::{Producer, ProducerOptions, ToSend, Transactional};
 use record::Header;
 pub(crate) use sending::Sending;

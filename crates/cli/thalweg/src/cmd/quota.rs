@@ -1,9 +1,9 @@
 //! `thalweg quota`.
 
-use crate::examples::examples;
-use crate::options::{Connection, Format, name_and_value};
-use crate::output::{self, Failure};
 use clap::{Args, Subcommand};
+use cli_common::examples;
+use cli_common::options::{Connection, Format, name_and_value};
+use cli_common::output::{self, Failure};
 use client::{Admin, QuotaEntity};
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;

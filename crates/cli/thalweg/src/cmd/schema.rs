@@ -7,10 +7,10 @@ mod diff;
 mod files;
 pub(crate) mod records;
 
-use crate::examples::examples;
-use crate::options::{Connection, Format};
-use crate::output::{self, Failure, line};
 use clap::Subcommand;
+use cli_common::examples;
+use cli_common::options::{Connection, Format};
+use cli_common::output::{self, Failure, line};
 use client::Client;
 use files::Source;
 use schema_formats::registry::{Change, Refusal, Selection, State, WhichVersion};

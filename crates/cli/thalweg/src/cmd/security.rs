@@ -3,10 +3,10 @@
 mod authority;
 mod files;
 
-use crate::examples::examples;
-use crate::output::{Failure, line};
 use authority::Authority;
 use clap::{Args, Subcommand};
+use cli_common::examples;
+use cli_common::output::{Failure, line};
 use files::{node_properties, user_properties, write, write_secret};
 use std::path::{Path, PathBuf};
 

@@ -1,23 +1,22 @@
 //! `thalweg server`: arguments become a configuration, the node does the rest.
 
-mod beside;
-mod sql;
+pub(super) mod children;
+mod record_schemas;
 
-use crate::cmd::console::ConsoleOptions;
-use crate::cmd::schema_registry as services;
-use crate::cmd::storage::{check_config, format_empty, load_properties};
-use crate::examples::examples;
-use crate::notify::{READY, STOPPING, notify};
-use crate::options::{LogOptions, name_and_value};
-use crate::output::{Failure, line};
-use crate::private::{leave_no_core, make_private_files};
-use crate::signals::Endings;
+use crate::cmd::services::ConsoleOptions;
+use crate::cmd::storage::{check_config, format_empty};
 use clap::Args;
+use cli_common::examples;
+use cli_common::notify::{READY, STOPPING, notify};
+use cli_common::options::{LogOptions, name_and_value};
+use cli_common::output::{Failure, line};
+use cli_common::private::{leave_no_core, make_private_files};
+use cli_common::properties::load_properties;
+use cli_common::signals::Endings;
 use config::{NodeConfig, Properties};
-use http_server::Service;
+use record_schemas::RegisteredSchemas;
 use schema_registry::Cluster;
 use server::{Environment, Node};
-use sql::Sql;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -51,22 +50,22 @@ pub(crate) struct Server {
     /// Set a config; may be repeated
     #[arg(long, value_name = "NAME=VALUE", value_parser = name_and_value)]
     set: Vec<(String, String)>,
-    /// Also serve a schema registry with Confluent's REST API, at an address of this machine such as 127.0.0.1:8081
+    /// Also run a schema registry, such as at 127.0.0.1:8081: `thalweg.schema.registry.listen`
     #[arg(long, value_name = "HOST:PORT")]
     schema_registry: Option<String>,
-    /// Also serve Kafka over HTTP, with the calls of Confluent's REST proxy, such as at 127.0.0.1:8082
+    /// Also run a REST proxy, such as at 127.0.0.1:8082: `thalweg.rest.proxy.listen`
     #[arg(long, value_name = "HOST:PORT")]
     rest_proxy: Option<String>,
-    /// Also serve a web page of the cluster, such as at 127.0.0.1:8080
+    /// Also run the web console, such as at 127.0.0.1:8080: `thalweg.console.listen`
     #[arg(long, value_name = "HOST:PORT")]
     console: Option<String>,
     #[command(flatten)]
-    console_choices: ConsoleOptions,
-    /// Also run SQL: keep queries at work, and answer ksqlDB's REST API, such as at 127.0.0.1:8088
+    console_options: ConsoleOptions,
+    /// Also run the SQL server with ksqlDB's REST API, such as at 127.0.0.1:8088: `thalweg.sql.listen`
     #[arg(long, value_name = "HOST:PORT")]
     sql: Option<String>,
-    /// Also answer clients of Postgres, such as psql, at an address of this machine
-    #[arg(long, value_name = "HOST:PORT", requires = "sql")]
+    /// Also serve SQL to PostgreSQL clients, such as psql: `thalweg.sql.postgres.listen`
+    #[arg(long, value_name = "HOST:PORT")]
     postgres: Option<String>,
     #[command(flatten)]
     log: LogOptions,
@@ -89,49 +88,24 @@ pub(crate) fn run(command: &Server) -> Result<(), Failure> {
     for (name, value) in &command.set {
         properties.set(name.as_str(), value.as_str());
     }
+    for (name, address) in [
+        ("thalweg.schema.registry.listen", &command.schema_registry),
+        ("thalweg.rest.proxy.listen", &command.rest_proxy),
+        ("thalweg.console.listen", &command.console),
+        ("thalweg.sql.listen", &command.sql),
+        ("thalweg.sql.postgres.listen", &command.postgres),
+    ] {
+        address.iter().for_each(|address| properties.set(name, address));
+    }
+    command.console_options.apply(&mut properties)?;
     let source = command.config.as_ref().map_or("the configuration".to_owned(), |path| path.display().to_string());
     let config = check_config(&properties, &source, |warning| tracing::warn!("{warning}"))?;
     if command.config.is_none() && format_empty(&config)? {
         tracing::info!(dir = %config.metadata_log_dir.display(), "formatted an empty data dir as a new cluster");
     }
-    let state = sql::folder(&config.metadata_log_dir);
     let node = start(config)?;
-    let beside = start_beside(command, &node)?;
-    let sql = command.sql.as_deref().map(|rest| Sql::start(&node, &state, rest, command.postgres.as_deref()));
-    let sql = sql.transpose()?;
-    serve(node, || drop((sql, beside)))
-}
-
-/// Starts what is served over HTTP beside the node.
-fn start_beside(command: &Server, node: &Node) -> Result<Vec<Service>, Failure> {
-    let mut services = Vec::new();
-    if let Some(listen) = &command.schema_registry {
-        let registry = services::start(listen, own_cluster(node)?, beside::entrance(node)?)?;
-        tracing::info!(address = registry.url(), "schema registry");
-        services.push(registry);
-    }
-    if let Some(listen) = &command.rest_proxy {
-        let proxy = services::start_proxy(listen, own_cluster(node)?, beside::entrance(node)?)?;
-        tracing::info!(address = proxy.url(), "REST proxy");
-        services.push(proxy);
-    }
-    if let Some(listen) = &command.console {
-        services.push(start_console(listen, node, command.console_choices.settings()?)?);
-    }
-    Ok(services)
-}
-
-/// Starts the console of a node.
-pub(crate) fn start_console(listen: &str, node: &Node, settings: console::Settings) -> Result<Service, Failure> {
-    let settings = console::Settings { audit: node.audit_log(), ..settings };
-    let console = services::start_console(listen, own_cluster(node)?, beside::entrance(node)?, settings)?;
-    tracing::info!(address = console.url(), "console");
-    Ok(console)
-}
-
-fn own_cluster(node: &Node) -> Result<Cluster, Failure> {
-    let (bootstrap, security) = node.for_own_clients().map_err(Failure::said)?;
-    Ok(Cluster { bootstrap, security })
+    let children = children::start(&node, &command.log)?;
+    serve(node, || drop(children))
 }
 
 /// The configuration of a node on its own. No other node joins it, so its controller has no listener.
@@ -201,12 +175,12 @@ pub(crate) fn set_data(properties: &mut Properties, data: &Path) {
 
 pub(crate) fn start(config: NodeConfig) -> Result<Node, Failure> {
     survive_quit()?;
-    let environment = Environment { release_memory: crate::allocator::release, ..Environment::real() };
+    let environment = Environment { release_memory: cli_common::allocator::release, ..Environment::real() };
     let node = Node::start(config, environment);
     let node = node.map_err(|error| Failure::said(format!("the node does not start: {error}")))?;
     // A node that cannot log in to itself has no registry either.
-    if let Ok(cluster) = own_cluster(&node) {
-        node.know_schemas_by(Arc::new(beside::Schemas::new(cluster)));
+    if let Ok((bootstrap, security)) = node.for_own_clients() {
+        node.know_schemas_by(Arc::new(RegisteredSchemas::new(Cluster { bootstrap, security })));
     }
     Ok(node)
 }
@@ -215,13 +189,7 @@ pub(crate) fn start(config: NodeConfig) -> Result<Node, Failure> {
 /// and needs the node until then.
 pub(crate) fn serve(node: Node, stop: impl FnOnce()) -> Result<(), Failure> {
     let bound: SocketAddr = node.bound();
-    let ended = wait_for_the_end(&node, || {
-        say_ready(bound)?;
-        if let Err(error) = crate::allocator::release_program() {
-            tracing::info!(%error, "the pages of the program that only the start needed stay in memory");
-        }
-        Ok(())
-    });
+    let ended = wait_for_the_end(&node, || say_ready(bound));
     if let Some(why) = node.failed().filter(|_| node.has_halted()) {
         // Dropping them would join threads that may never end.
         std::mem::forget((node, stop));

@@ -1,9 +1,9 @@
 //! `thalweg completion` and `thalweg man`: what shells and `man` are to know of the commands.
 
 use crate::args::Args as Root;
-use crate::examples::examples;
-use crate::output::{self, Failure};
 use clap::{Args, CommandFactory, ValueEnum};
+use cli_common::examples;
+use cli_common::output::{self, Failure};
 use std::io::{self, Write};
 use std::path::PathBuf;
 

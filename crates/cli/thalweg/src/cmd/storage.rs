@@ -8,10 +8,11 @@ mod scan;
 mod schema;
 mod verify;
 
-use crate::examples::examples;
-use crate::options::Format;
-use crate::output::Failure;
 use clap::Subcommand;
+use cli_common::examples;
+use cli_common::options::Format;
+use cli_common::output::Failure;
+use cli_common::properties::{load_properties, resolve_placeholders};
 use config::{NodeConfig, Properties};
 pub(crate) use format::{format_empty, format_for, new_cluster_id};
 use std::path::{Path, PathBuf};
@@ -73,13 +74,13 @@ pub(crate) fn run(command: Storage) -> Result<(), Failure> {
     match command {
         Storage::Format(args) => {
             // The first users' credentials are in them.
-            crate::private::make_private_files();
+            cli_common::private::make_private_files();
             format::run(&args)
         }
         Storage::Info { config, dir, output } => info::run(config.as_deref(), dir.as_deref(), output),
         Storage::Dump { file, records, decode_as, output } => dump::run(&file, records, decode_as, output),
         Storage::Verify { path, output } => verify::run(&path, output),
-        Storage::RandomUuid => crate::output::line(types::Uuid::random(&mut format::seeded_by_the_system()?)),
+        Storage::RandomUuid => cli_common::output::line(types::Uuid::random(&mut format::seeded_by_the_system()?)),
     }
 }
 
@@ -88,18 +89,6 @@ pub(crate) fn load_config(path: &Path, set: &[(String, String)]) -> Result<NodeC
     let mut properties = load_properties(path)?;
     set.iter().for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
     check_config(&properties, &path.display().to_string(), |warning| eprintln!("thalweg: {warning}"))
-}
-
-/// Reads a properties file.
-pub(crate) fn load_properties(path: &Path) -> Result<Properties, Failure> {
-    let text = std::fs::read_to_string(path);
-    let text = text.map_err(|error| Failure::said(format!("cannot read {}: {error}", path.display())))?;
-    Ok(Properties::parse(&text))
-}
-
-/// Replaces the placeholders of config providers in properties that come from `source`.
-pub(crate) fn resolve_placeholders(properties: &Properties, source: &str) -> Result<Properties, Failure> {
-    network::resolve_placeholders(properties).map_err(|error| Failure::said(format!("{source}: {error}")))
 }
 
 /// A node's configuration from properties that come from `source`.

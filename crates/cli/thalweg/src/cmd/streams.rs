@@ -1,9 +1,9 @@
 //! `thalweg streams`.
 
-use crate::examples::examples;
-use crate::options::{Connection, Format};
-use crate::output::{self, Failure};
 use clap::Subcommand;
+use cli_common::examples;
+use cli_common::options::{Connection, Format};
+use cli_common::output::{self, Failure};
 use client::Admin;
 use serde_json::json;
 
@@ -36,9 +36,9 @@ impl Streams {
 pub(crate) async fn run(command: Streams) -> Result<(), Failure> {
     let Streams::Reset { application, execute, connection } = command;
     let admin = Admin::new(connection.connect().await?);
-    let topics = streams::internal_topics(&admin, &application).await.map_err(Failure::said)?;
+    let topics = admin.streams_internal_topics(&application).await?;
     if execute {
-        streams::reset(&admin, &application).await.map_err(Failure::said)?;
+        admin.reset_streams_application(&application).await?;
     }
     if connection.output == Format::Json {
         return output::json(&json!({ "application": application, "topics": topics, "executed": execute }));

@@ -7,10 +7,10 @@
 mod obstacles;
 mod survey;
 
-use crate::examples::examples;
-use crate::options::{Connection, Format};
-use crate::output::{self, Failure};
 use clap::Args;
+use cli_common::examples;
+use cli_common::options::{Connection, Format};
+use cli_common::output::{self, Failure};
 use client::Admin;
 use obstacles::Obstacle;
 use serde_json::json;

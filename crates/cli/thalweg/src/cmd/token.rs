@@ -1,13 +1,13 @@
 //! `thalweg token`: delegation tokens. They are named by their ids: a secret on a command line would be seen by every
 //! user of the machine.
 
-use crate::examples::examples;
-use crate::options::{Connection, Format};
-use crate::output::{self, Failure};
-use crate::time::{format_millis, parse_duration_millis};
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use clap::Subcommand;
+use cli_common::examples;
+use cli_common::options::{Connection, Format};
+use cli_common::output::{self, Failure};
+use cli_common::time::{format_millis, parse_duration_millis};
 use client::{Admin, DelegationToken};
 use serde_json::{Value, json};
 

@@ -8,12 +8,12 @@ mod undelete;
 mod verify;
 
 use crate::cmd::no_effect;
-use crate::examples::examples;
 use crate::names;
-use crate::options::{Connection, Format, name_and_value};
-use crate::output::{self, Failure};
 use crate::position::{Position, position};
 use clap::Subcommand;
+use cli_common::examples;
+use cli_common::options::{Connection, Format, name_and_value};
+use cli_common::output::{self, Failure};
 use client::{Admin, ConfigResource, NewTopic};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

@@ -1,11 +1,11 @@
 //! `thalweg transaction`.
 
 use crate::cmd::group::one_of;
-use crate::examples::examples;
-use crate::options::{Connection, Format};
-use crate::output::{self, Failure};
-use crate::time::{format_millis, now_millis, parse_duration_millis};
 use clap::Subcommand;
+use cli_common::examples;
+use cli_common::options::{Connection, Format};
+use cli_common::output::{self, Failure};
+use cli_common::time::{format_millis, now_millis, parse_duration_millis};
 use client::{
     Admin, HangingTransaction, Producer, ProducerDescription, ProducerOptions, TransactionDescription, Transactional,
 };

@@ -1,4 +1,4 @@
-//! JKS: what Java wrote until version 9.
+//! JKS, the default key store of Java 8 and older. No maintained crate reads it.
 
 use super::{KeyEntry, KeyStore};
 use crate::encrypted;
@@ -43,7 +43,7 @@ pub(super) fn read(bytes: &[u8], password: Option<&Secret>, key_password: Option
     if let Some(password) = password
         && !encrypted::check_jks_seal(&bytes[..sealed], &bytes[sealed..], password)
     {
-        return Err("the password does not fit, or the file was changed".to_owned());
+        return Err("the password is wrong, or the file is corrupt".to_owned());
     }
     let mut input = Input(&bytes[..sealed]);
     let (_magic, version, count) = (input.number()?, input.number()?, input.number()?);

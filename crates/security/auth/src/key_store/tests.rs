@@ -19,7 +19,7 @@ fn names(certificates: &[Vec<u8>]) -> Vec<String> {
 fn every_kind_of_store_has_the_same_key() {
     let expected = store("node.pem", "secret").expect("it can be read");
     assert_eq!(names(&expected.keys[0].chain), ["CN=node,O=Thalweg", "CN=Test CA"]);
-    for name in ["node.p12", "node-java8.p12", "node-openssl.p12", "node.jks"] {
+    for name in ["node.p12", "node-java8.p12", "node-openssl.p12", "node.jks", "node-3des.pem"] {
         let read = store(name, "secret").unwrap_or_else(|why| panic!("{name}: {why}"));
         assert_eq!(read.keys.len(), 1, "{name}");
         assert_eq!(read.keys[0].chain, expected.keys[0].chain, "{name}");
@@ -41,7 +41,7 @@ fn trust_stores_hold_certificates_alone() {
 fn a_wrong_password_is_told() {
     for name in ["node.p12", "node-java8.p12", "node-openssl.p12", "node.jks", "node.pem", "trust.p12", "trust.jks"] {
         let why = store(name, "other!").expect_err("the password is wrong");
-        assert!(why.contains("the password does not fit"), "{name}: {why}");
+        assert!(why.contains("the password is wrong"), "{name}: {why}");
     }
     assert!(store("node.p12", "").expect_err("it needs one").contains("password is missing"));
     assert!(store("node.pem", "").expect_err("it needs one").contains("ssl.key.password"));
@@ -54,5 +54,5 @@ fn what_is_no_store_is_told() {
     assert!(read(b"", StoreKind::Java).contains("neither"));
     assert!(read(b"hello", StoreKind::Pem).contains("neither a certificate nor a key"));
     assert!(read(&[0xfe, 0xed, 0xfe, 0xed], StoreKind::Java).contains("too early"));
-    assert!(read(&[0x30, 3, 2, 1, 3], StoreKind::Java).contains("no PKCS12 store"));
+    assert!(read(&[0x30, 3, 2, 1, 3], StoreKind::Java).contains("not a valid PKCS12 store"));
 }

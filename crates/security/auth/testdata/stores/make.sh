@@ -14,7 +14,8 @@ printf 'subjectAltName=DNS:localhost,IP:127.0.0.1\n' >"$work/extensions"
 openssl x509 -req -extfile "$work/extensions" -in "$work/node.csr" -CA ca.pem -CAkey "$work/ca.key" -CAcreateserial -CAserial "$work/serial" \
   -out "$work/node.crt" -days 36500 2>/dev/null
 openssl pkcs8 -topk8 -in "$work/node.key" -passout pass:secret -out node.pem
-cat "$work/node.crt" ca.pem >>node.pem
+openssl pkcs8 -topk8 -v1 PBE-SHA1-3DES -in "$work/node.key" -passout pass:secret -out node-3des.pem
+cat "$work/node.crt" ca.pem | tee -a node.pem >>node-3des.pem
 openssl pkcs12 -export -inkey "$work/node.key" -in "$work/node.crt" -certfile ca.pem -name node \
   -passout pass:secret -out node-openssl.p12
 convert() { # FILE TYPE OPTIONS..

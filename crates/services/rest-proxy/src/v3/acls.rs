@@ -3,7 +3,7 @@
 use super::{Call, Routed};
 use crate::reply::{Failure, Reply};
 use authorizer::{Acl, Filter, Operation, Pattern, PatternFilter, Permission, ResourceType};
-use schema_formats::rest::decoded;
+use schema_formats::rest::{decoded, encoded};
 use serde_json::{Value, json};
 
 /// The attributes of an ACL.
@@ -101,12 +101,4 @@ fn word<T: Copy>(all: &[T], text: &str, name: fn(T) -> &'static str) -> Result<T
         let known: Vec<&str> = all.iter().map(|one| name(*one)).collect();
         Failure::new(400, format!("{text} is none of {}", known.join(", ")))
     })
-}
-
-/// Text as a value in an address.
-fn encoded(text: &str) -> String {
-    let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~".contains(&byte);
-    text.bytes()
-        .map(|byte| if is_plain(byte) { char::from(byte).to_string() } else { format!("%{byte:02X}") })
-        .collect()
 }

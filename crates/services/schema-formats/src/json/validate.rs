@@ -1,7 +1,8 @@
 //! Whether a value is valid under a JSON Schema.
 //!
-//! The crate jsonschema does this well and is as much to build as a third of this program. Formats are not checked, as
-//! by most validators; a keyword that cannot be checked here is an error, not a value that passes.
+//! Users supply both schemas and values, so validation needs a limit on its work. The `jsonschema` crate (0.68) has
+//! none: one small request could occupy a service's thread for hours. Like most validators, this one does not check
+//! `format`. An unsupported keyword is an error, so that no value passes unchecked.
 
 use super::Schema;
 use super::shape::Place;

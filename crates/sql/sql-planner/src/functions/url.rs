@@ -67,25 +67,12 @@ impl Url<'_> {
 }
 
 fn encode(text: &str) -> String {
-    let byte = |byte: u8| match byte {
-        b'0'..=b'9' | b'a'..=b'z' | b'A'..=b'Z' | b'-' | b'_' | b'.' | b'*' => char::from(byte).to_string(),
-        b' ' => "+".to_owned(),
-        _ => format!("%{byte:02X}"),
-    };
-    text.bytes().map(byte).collect()
+    form_urlencoded::byte_serialize(text.as_bytes()).collect()
 }
 
+/// Decodes a form value. Like Java's `URLDecoder`, it rejects a `%` that two hex digits do not follow.
 fn decode(text: &str) -> Option<String> {
-    let (mut bytes, mut rest) = (Vec::new(), text.bytes());
-    while let Some(byte) = rest.next() {
-        bytes.push(match byte {
-            b'+' => b' ',
-            b'%' => {
-                let digits = [rest.next()?, rest.next()?];
-                u8::from_str_radix(std::str::from_utf8(&digits).ok()?, 16).ok()?
-            }
-            other => other,
-        });
-    }
-    String::from_utf8(bytes).ok()
+    let is_escape = |rest: &str| rest.get(..2).is_some_and(|hex| hex.bytes().all(|byte| byte.is_ascii_hexdigit()));
+    let text = text.split('%').skip(1).all(is_escape).then(|| text.replace('+', " "))?;
+    percent_encoding::percent_decode_str(&text).decode_utf8().ok().map(String::from)
 }

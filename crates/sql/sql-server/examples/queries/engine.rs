@@ -2,8 +2,8 @@
 
 use crate::node::{failed, said};
 use client::{Client, ClientOptions};
-use http_server::{Listener, Protection};
-use schema_registry::{Anonymous, Cluster, Entrance};
+use http_server::{Listener, ListenerOptions};
+use schema_registry::{Anonymous, AuthConfig, Cluster};
 use std::io::Write;
 use std::path::Path;
 use thalweg_sql_server::{Engine, Error, answer_postgres, serve};
@@ -12,15 +12,15 @@ use tokio::task::LocalSet;
 /// Says `ready`, and the ports of ksqlDB's API and of Postgres' clients.
 pub(crate) async fn run(bootstrap: &str, folder: &str) -> Result<(), Error> {
     let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, Path::new(folder), None)?;
-    let listen = || Listener::open("127.0.0.1:0", &Protection::default()).map_err(said);
+    let listen = || Listener::open("127.0.0.1:0", &ListenerOptions::default()).map_err(said);
     let (rest, postgres) = (listen()?, listen()?);
     println!("ready {} {}", rest.address().port(), postgres.address().port());
     std::io::stdout().flush().map_err(|error| failed("nobody listens", error))?;
-    let entrance = Entrance::open(Anonymous::Trusted);
+    let auth_config = AuthConfig::open(Anonymous::Trusted);
     let entry = engine.entry();
     let client = Client::connect(bootstrap, ClientOptions::default()).await?;
     let both = LocalSet::new();
-    both.spawn_local(answer_postgres(postgres.into_socket(), entry.session(client), None, None));
-    let error = both.run_until(serve(rest, entry, entrance)).await;
+    both.spawn_local(answer_postgres(postgres, entry.session(client), None, None));
+    let error = both.run_until(serve(rest, entry, auth_config)).await;
     Err(failed("the engine has ended", error))
 }

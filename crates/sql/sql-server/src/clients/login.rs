@@ -1,22 +1,24 @@
 //! Runs the Postgres handshake on a socket.
 
 use auth::Accounts;
-use http_server::Stream;
+use http_server::{Busy, Stream};
 use network::TlsServer;
 use pgwire::{Connection, Handshake, Key, Progress};
 use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
-use tokio::net::TcpStream;
 
 /// Delays the response to a wrong password, to slow down guessing.
 const FAILURE_DELAY: Duration = Duration::from_secs(1);
 
+/// The SQLSTATE for a connection over the limit.
+const TOO_MANY_CONNECTIONS: &str = "53300";
+
 /// The outcome of a handshake.
 pub(super) enum Opened {
     /// The client has authenticated, or does not have to.
-    Session(Stream, Box<Connection>),
+    Session(Stream, Box<Connection>, Busy),
     /// The client connected to cancel the statement of the session with this key.
     Cancel(Key),
     /// The client failed to authenticate, or disconnected.
@@ -25,13 +27,13 @@ pub(super) enum Opened {
 
 /// Negotiates TLS and authenticates the client against `accounts`, if there are any.
 pub(super) async fn open(
-    stream: TcpStream,
+    mut stream: Stream,
     key: Key,
     accounts: Option<&dyn Accounts>,
     tls: Option<Arc<TlsServer>>,
 ) -> io::Result<Opened> {
     let mut handshake = Handshake::new(key, accounts, tls.is_some());
-    let (mut stream, mut bytes) = (Stream::begin(stream, None).await?, vec![0; 4096]);
+    let mut bytes = vec![0; 4096];
     loop {
         let length = stream.read(&mut bytes).await?;
         if length == 0 {
@@ -46,10 +48,17 @@ pub(super) async fn open(
         handshake = match progress {
             Progress::Pending(next) => next,
             Progress::Encrypt(next) => {
-                stream = stream.secured(tls.clone().expect("TLS is offered only with a server")).await?;
+                stream = stream.secured(tls.as_ref().expect("TLS is offered only with a server")).await?;
                 next
             }
-            Progress::Ready(connection) => return Ok(Opened::Session(stream, connection)),
+            Progress::Ready(mut connection) => match stream.connection().start_work() {
+                Ok(busy) => return Ok(Opened::Session(stream, connection, busy)),
+                Err(rejected) => {
+                    connection.output().clear();
+                    connection.refuse(TOO_MANY_CONNECTIONS, &rejected.message, None);
+                    return stream.write_all(connection.output()).await.map(|()| Opened::Closed);
+                }
+            },
             Progress::Cancel(key) => return Ok(Opened::Cancel(key)),
             Progress::Rejected => return Ok(Opened::Closed),
         };

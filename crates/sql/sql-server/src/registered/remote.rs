@@ -5,23 +5,18 @@
 use super::Cache;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use http_body_util::{BodyExt, Limited};
-use hyper::header::{AUTHORIZATION, CONTENT_TYPE, HOST};
+use hyper::header::{AUTHORIZATION, CONTENT_TYPE};
 use hyper::{Method, Request, StatusCode, Uri};
-use hyper_util::rt::TokioIo;
 use network::{TlsClient, TlsSettings};
 use parking_lot::Mutex;
+use schema_formats::rest::encoded;
 use schema_formats::{Import, Schema, SchemaType};
 use serde::Deserialize;
 use serde_json::json;
 use sql_planner::WrittenSchema;
 use std::error::Error;
 use std::sync::Arc;
-use std::time::Duration;
-use tokio::io::{AsyncRead, AsyncWrite};
-use tokio::net::TcpStream;
 
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 16 << 20;
 /// The most schemas that one may refer to, directly or not. It also ends a cycle of references.
 const REFERENCES_MAX: usize = 100;
@@ -31,7 +26,7 @@ type Failure = Box<dyn Error + Send + Sync>;
 /// A registry at an address, with Confluent's REST API.
 pub struct RemoteRegistry {
     url: Uri,
-    tls: Option<TlsClient>,
+    tls: Option<Arc<TlsClient>>,
     authorization: Option<String>,
     cache: Mutex<Cache>,
 }
@@ -68,7 +63,7 @@ impl RemoteRegistry {
         let wrong = || format!("{url} is no address of a schema registry; write one http://HOST:PORT or https://HOST");
         let url: Uri = url.parse().ok().filter(is_http).ok_or_else(wrong)?;
         let tls = || TlsSettings::read(&|name| config(&format!("schema.registry.{name}"))).and_then(TlsClient::new);
-        let tls = (url.scheme_str() == Some("https")).then(tls).transpose()?;
+        let tls = (url.scheme_str() == Some("https")).then(tls).transpose()?.map(Arc::new);
         let login = config("schema.registry.basic.auth.user.info").or_else(|| config("basic.auth.user.info"));
         let authorization = login.map(|login| format!("Basic {}", STANDARD.encode(login)));
         Ok(RemoteRegistry { url, tls, authorization, cache: Mutex::default() })
@@ -112,7 +107,8 @@ impl RemoteRegistry {
         let exchange = || -> Result<(StatusCode, Vec<u8>), Failure> {
             let request = self.request(path, posted)?;
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-            runtime.block_on(async { tokio::time::timeout(REQUEST_TIMEOUT, self.send(request)).await? })
+            let response = runtime.block_on(network::fetch(self.tls.clone(), request, ANSWER_BYTES_MAX))?;
+            Ok((response.status(), response.into_body().to_vec()))
         };
         // The caller may be a task of a runtime, within which no other runtime can block.
         let answered = std::thread::scope(|scope| scope.spawn(exchange).join());
@@ -131,24 +127,13 @@ impl RemoteRegistry {
     fn request(&self, path: &str, posted: Option<&WrittenSchema>) -> Result<Request<String>, Failure> {
         let mut request = Request::builder()
             .method(if posted.is_some() { Method::POST } else { Method::GET })
-            .uri(format!("{}{path}", self.url.path().trim_end_matches('/')))
-            .header(HOST, self.url.authority().expect("the address has a host").as_str())
+            .uri(format!("{}{path}", self.url.to_string().trim_end_matches('/')))
             .header(CONTENT_TYPE, "application/vnd.schemaregistry.v1+json");
         if let Some(authorization) = &self.authorization {
             request = request.header(AUTHORIZATION, authorization);
         }
         let body = posted.map(|schema| json!({"schema": schema.text, "schemaType": schema.kind.name()}).to_string());
         Ok(request.body(body.unwrap_or_default())?)
-    }
-
-    async fn send(&self, request: Request<String>) -> Result<(StatusCode, Vec<u8>), Failure> {
-        let host = self.url.host().expect("the address has a host");
-        let port = self.url.port_u16().unwrap_or(if self.tls.is_some() { 443 } else { 80 });
-        let stream = TcpStream::connect(format!("{host}:{port}")).await?;
-        match &self.tls {
-            Some(tls) => send_over(tls.connect(host, stream).await?, request).await,
-            None => send_over(stream, request).await,
-        }
     }
 
     fn failure(&self, path: &str, why: impl std::fmt::Display) -> String {
@@ -168,26 +153,6 @@ impl sql_planner::Schemas for RemoteRegistry {
     fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, String> {
         Ok(self.ask(&format!("/subjects/{}", encoded(&schema.subject)), Some(schema))?.and_then(|found| found.id))
     }
-}
-
-async fn send_over<S>(stream: S, request: Request<String>) -> Result<(StatusCode, Vec<u8>), Failure>
-where
-    S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
-{
-    let (mut sender, connection) = hyper::client::conn::http1::handshake(TokioIo::new(stream)).await?;
-    // A failure of the connection also fails the request, which reports it.
-    tokio::spawn(connection);
-    let (head, body) = sender.send_request(request).await?.into_parts();
-    Ok((head.status, Limited::new(body, ANSWER_BYTES_MAX).collect().await?.to_bytes().to_vec()))
-}
-
-/// A subject as a segment of a path. Those of Protobuf imports have slashes.
-fn encoded(subject: &str) -> String {
-    let byte = |byte: u8| match byte.is_ascii_alphanumeric() || b"-._".contains(&byte) {
-        true => char::from(byte).to_string(),
-        false => format!("%{byte:02X}"),
-    };
-    subject.bytes().map(byte).collect()
 }
 
 #[cfg(test)]

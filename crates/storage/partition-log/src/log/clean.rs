@@ -109,7 +109,7 @@ impl Log {
         let sources: Vec<Source> = (0..count).map(source).collect();
         let Some(last) = sources.last().filter(|last| last.end > dirty_from) else { return Ok(None) };
         let end = last.end;
-        let trusts_all = self.config.left_out.aborted_records;
+        let trusts_all = self.config.disabled_checks.skip_aborted_record_check.is_active();
         let aborted = if trusts_all { Vec::new() } else { self.aborted(self.segments[0].base, end)? };
         let producers = self.producers.iter().map(|(id, entry)| {
             let records_end = entry.batches.back().map(|batch| batch.last_offset);

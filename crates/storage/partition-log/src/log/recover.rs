@@ -127,7 +127,7 @@ impl Log {
         let next_base = self.segments.get(next).map(|segment| segment.base);
         let is_below =
             end < self.recovery_point && next_base.is_none_or(|base| end < base && !self.may_lack_records_before(base));
-        if !is_below || self.config.left_out.torn_tail_cut {
+        if !is_below || self.config.disabled_checks.skip_torn_tail_truncation.is_active() {
             return Ok(());
         }
         let segment = &self.segments[next - 1];
@@ -154,7 +154,7 @@ impl Log {
         let below = self.recovery_point.0.saturating_sub(base.0);
         let len = |suffix: &str| files.others.get(&(base, suffix.to_owned())).copied();
         let (Some(offsets_len), Some(times_len)) = (len("index"), len("timeindex")) else { return Ok(None) };
-        if below <= 0 || self.config.left_out.index_rebuild {
+        if below <= 0 || self.config.disabled_checks.skip_index_rebuild.is_active() {
             return Ok(None);
         }
         let (index, time_index) = (self.folder.file(base, "index"), self.folder.file(base, "timeindex"));
@@ -244,7 +244,11 @@ impl Log {
         // The file is longer now if that sync was to make a cut durable.
         segment.size = segment.size.max(file.len().map_err(DiskError::on("measure", &log_path))?);
         let size = segment.size;
-        let as_found = if self.config.left_out.index_rebuild { Some(self.indexes_as_found(base)?) } else { None };
+        let as_found = if self.config.disabled_checks.skip_index_rebuild.is_active() {
+            Some(self.indexes_as_found(base)?)
+        } else {
+            None
+        };
         if position == 0 {
             for suffix in ["index", "timeindex"] {
                 let file = self.folder.file(base, suffix);
@@ -313,7 +317,7 @@ impl Log {
         tally: &mut Tally<'_>,
     ) -> Result<Option<Offset>, LogError> {
         let Walk { mut segment, position, expected } = walk;
-        if self.config.left_out.torn_tail_cut {
+        if self.config.disabled_checks.skip_torn_tail_truncation.is_active() {
             self.segments[at] = segment;
             return Ok(None);
         }

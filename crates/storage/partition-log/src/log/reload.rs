@@ -47,7 +47,7 @@ impl Log {
         if let Some(untrusted) = untrusted_from {
             self.distrust_aborted(untrusted)?;
         }
-        if self.config.left_out.producer_replay {
+        if self.config.disabled_checks.skip_producer_replay.is_active() {
             return Ok(());
         }
         if from < self.log_end { self.replay_producers(from, untrusted_from.unwrap_or(self.log_end)) } else { Ok(()) }

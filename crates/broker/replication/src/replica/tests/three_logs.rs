@@ -1,7 +1,7 @@
 //! Three replicas, a controller and a network that delays: nodes lose what they have not synced and come back, and what
 //! was confirmed stays. With a rule left out some run has to notice.
 
-use super::super::{Decision, Follower, IsrWish, LeftOut, Replica};
+use super::super::{Decision, DisabledSafetyChecks, Follower, IsrWish, Replica};
 use std::collections::BTreeMap;
 use types::{BrokerEpoch, LeaderEpoch, Monotonic, NodeId, Offset, SeededRng};
 
@@ -62,7 +62,7 @@ enum Message {
 
 struct World {
     rng: SeededRng,
-    left_out: LeftOut,
+    disabled_checks: DisabledSafetyChecks,
     now: Monotonic,
     nodes: Vec<Node>,
     /// The controller's decision, and which nodes are registered.
@@ -89,7 +89,7 @@ fn end_of(log: &[Record], epoch: i32) -> (i32, usize) {
 }
 
 impl World {
-    fn new(seed: u64, left_out: LeftOut) -> World {
+    fn new(seed: u64, disabled_checks: DisabledSafetyChecks) -> World {
         let all: Vec<NodeId> = (0..NODES).map(id).collect();
         let decision = Decision {
             leader: id(0),
@@ -100,7 +100,7 @@ impl World {
         };
         let mut world = World {
             rng: SeededRng::new(seed),
-            left_out,
+            disabled_checks,
             now: Monotonic(0),
             nodes: (0..NODES).map(|_| Node::default()).collect(),
             decision,
@@ -319,7 +319,7 @@ impl World {
         node.durable = node.log.len();
         let mut replica = Replica::new(id(at), true, offset(node.log.len()), offset(node.high_watermark));
         replica.reconfigure(true, ISR_MIN as i32);
-        node.replica = Some(replica.without(self.left_out));
+        node.replica = Some(replica.without(self.disabled_checks));
         self.alive[at] = true;
         if self.decision.leader == NodeId::NONE {
             self.elect(self.decision.isr.clone());
@@ -380,9 +380,9 @@ impl World {
 }
 
 /// The first fault of many runs.
-fn fault(left_out: LeftOut) -> Option<(u64, String)> {
+fn fault(disabled_checks: DisabledSafetyChecks) -> Option<(u64, String)> {
     (0..SEEDS).find_map(|seed| {
-        let mut world = World::new(seed, left_out);
+        let mut world = World::new(seed, disabled_checks);
         let went = (0..STEPS).try_for_each(|_| world.step()).and_then(|()| world.heal());
         went.err().map(|why| (seed, why))
     })
@@ -390,17 +390,26 @@ fn fault(left_out: LeftOut) -> Option<(u64, String)> {
 
 #[test]
 fn i1_i2_i6_i10_what_was_confirmed_stays_whatever_fails() {
-    assert_eq!(fault(LeftOut::default()), None);
+    assert_eq!(fault(DisabledSafetyChecks::default()), None);
 }
 
 #[test]
 fn without_one_of_its_rules_records_are_lost() {
     let all = [
-        LeftOut { wished_count: true, ..LeftOut::default() },
-        LeftOut { join_complete: true, ..LeftOut::default() },
-        LeftOut { durable_only: true, ..LeftOut::default() },
+        DisabledSafetyChecks {
+            skip_pending_isr_members: types::NegativeControl::new(true),
+            ..DisabledSafetyChecks::default()
+        },
+        DisabledSafetyChecks {
+            skip_catch_up_before_join: types::NegativeControl::new(true),
+            ..DisabledSafetyChecks::default()
+        },
+        DisabledSafetyChecks {
+            skip_durability_of_high_watermark: types::NegativeControl::new(true),
+            ..DisabledSafetyChecks::default()
+        },
     ];
-    for left_out in all {
-        assert!(fault(left_out).is_some(), "{left_out:?}");
+    for disabled_checks in all {
+        assert!(fault(disabled_checks).is_some(), "{disabled_checks:?}");
     }
 }

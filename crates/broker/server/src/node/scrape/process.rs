@@ -1,7 +1,7 @@
 //! The process in the words of Prometheus' own client libraries, as Linux tells of it.
 
 use std::fs::{read_dir, read_to_string};
-use telemetry::Exposition;
+use telemetry::{Exposition, ServiceStatus};
 
 /// Ticks of a second in `/proc`, the same on every Linux (`USER_HZ`).
 const TICKS: f64 = 100.0;
@@ -13,9 +13,17 @@ pub(super) fn write(out: &mut Exposition) {
     out.write("process_cpu_seconds_total", cpu_seconds(&stat).map(|seconds| ([], seconds)));
     out.write("process_start_time_seconds", started(&stat, &boot).map(|seconds| ([], seconds)));
     let status = read_to_string("/proc/self/status").unwrap_or_default();
-    out.write("process_resident_memory_bytes", resident_bytes(&status).map(|bytes| ([], bytes)));
+    out.write("process_resident_memory_bytes", memory_bytes(&status, "VmRSS:").map(|bytes| ([], bytes)));
+    out.write("thalweg_anonymous_memory_bytes", memory_bytes(&status, "RssAnon:").map(|bytes| ([], bytes)));
     let open = read_dir("/proc/self/fd").ok().map(Iterator::count);
     out.write("process_open_fds", open.map(|open| ([], open)));
+}
+
+/// Writes the state of the node's service processes.
+pub(super) fn write_services(services: &[ServiceStatus], out: &mut Exposition) {
+    out.write("thalweg_service_up", services.iter().map(|one| ([&one.name as _], u8::from(one.is_up))));
+    out.write("thalweg_service_restarts_total", services.iter().map(|one| ([&one.name as _], one.restarts)));
+    out.write("thalweg_service_memory_bytes", services.iter().map(|one| ([&one.name as _], one.memory_bytes)));
 }
 
 /// A number of `/proc/self/stat` by its place in proc(5). The second field is a name, which may hold anything.
@@ -34,21 +42,21 @@ fn started(stat: &str, boot: &str) -> Option<f64> {
     Some(booted + field(stat, 22)? / TICKS)
 }
 
-fn resident_bytes(status: &str) -> Option<u64> {
-    let kib = status.lines().find_map(|line| line.strip_prefix("VmRSS:"))?.trim().strip_suffix("kB")?;
+fn memory_bytes(status: &str, field: &str) -> Option<u64> {
+    let kib = status.lines().find_map(|line| line.strip_prefix(field))?.trim().strip_suffix("kB")?;
     Some(kib.trim().parse::<u64>().ok()? * 1024)
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{cpu_seconds, resident_bytes, started};
+    use super::{cpu_seconds, memory_bytes, started};
 
     #[test]
     fn proc_is_read_as_linux_writes_it() {
         let stat = "7 (a) b) S 1 7 7 0 -1 4194560 1 0 0 0 250 50 0 0 20 0 9 0 1200 1 1 1";
         assert_eq!(cpu_seconds(stat), Some(3.0));
         assert_eq!(started(stat, "cpu 1 2\nbtime 1000\n"), Some(1012.0));
-        assert_eq!(resident_bytes("Name:\tx\nVmRSS:\t    2048 kB\n"), Some(2 << 20));
-        assert_eq!((cpu_seconds(""), started("", ""), resident_bytes("")), (None, None, None));
+        assert_eq!(memory_bytes("Name:\tx\nVmRSS:\t    2048 kB\n", "VmRSS:"), Some(2 << 20));
+        assert_eq!((cpu_seconds(""), started("", ""), memory_bytes("", "VmRSS:")), (None, None, None));
     }
 }

@@ -1,9 +1,9 @@
 //! Operations and roles. A role is a name for operations on each type of resource, and nothing more: the cluster keeps
 //! ACLs, so that every tool sees the same.
 
-use crate::options::Format;
-use crate::output::{self, Failure};
 use authorizer::{Operation, ResourceType};
+use cli_common::options::Format;
+use cli_common::output::{self, Failure};
 use serde_json::json;
 use std::collections::BTreeSet;
 use std::str::FromStr;

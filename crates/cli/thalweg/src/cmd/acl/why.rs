@@ -3,9 +3,9 @@
 use super::Named;
 use super::needs_some;
 use super::roles::Rights;
-use crate::options::Format;
-use crate::output::{self, Failure};
 use authorizer::{Action, Because, Principal, Resource};
+use cli_common::options::Format;
+use cli_common::output::{self, Failure};
 use client::Admin;
 use serde_json::json;
 use std::net::{IpAddr, Ipv4Addr};

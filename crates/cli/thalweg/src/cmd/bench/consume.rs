@@ -1,7 +1,7 @@
 //! `thalweg bench consume`: Kafka's `kafka-consumer-perf-test`.
 
 use super::{Figures, Latencies};
-use crate::output::{Failure, Progress};
+use cli_common::output::{Failure, Progress};
 use client::{Client, Consumer, ConsumerOptions, Isolation, OutOfRange, Start};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -1,8 +1,8 @@
 //! `thalweg bench produce`: Kafka's `kafka-producer-perf-test`.
 
 use super::{Figures, Latencies};
-use crate::output::{Failure, Progress};
-use crate::time::now_millis;
+use cli_common::output::{Failure, Progress};
+use cli_common::time::now_millis;
 use client::{Client, Delivery, Producer, ProducerOptions, ToSend};
 use std::collections::VecDeque;
 use tokio::time::Instant;

@@ -2,8 +2,8 @@
 
 use super::produce::letters;
 use super::{Figures, Latencies};
-use crate::output::Failure;
-use crate::time::now_millis;
+use cli_common::output::Failure;
+use cli_common::time::now_millis;
 use client::{Client, Consumer, ConsumerOptions, Producer, ProducerOptions, Start, ToSend};
 use tokio::time::{Duration, Instant};
 

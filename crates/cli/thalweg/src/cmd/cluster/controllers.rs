@@ -1,7 +1,7 @@
 //! `thalweg cluster add-controller` and `remove-controller`: who votes in the metadata quorum (KIP-853).
 
-use crate::options::Format;
-use crate::output::{self, Failure};
+use cli_common::options::Format;
+use cli_common::output::{self, Failure};
 use client::{Admin, ControllerEndpoint, QuorumReplica};
 use serde_json::json;
 

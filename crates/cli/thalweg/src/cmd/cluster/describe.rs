@@ -4,8 +4,8 @@
 
 use super::health::SHOWN_MAX;
 use super::{FEATURE_HEADINGS, feature_as_json, feature_row, look};
-use crate::options::Format;
-use crate::output::{self, Failure};
+use cli_common::options::Format;
+use cli_common::output::{self, Failure};
 use client::{Admin, BrokerNode, ClusterDescription, Fault, FeatureLevel, Health, QuorumDescription, QuorumReplica};
 use serde_json::{Value, json};
 use std::collections::BTreeSet;

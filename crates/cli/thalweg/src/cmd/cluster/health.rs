@@ -1,7 +1,7 @@
 //! `thalweg cluster health`: what is wrong, and why.
 
-use crate::options::Format;
-use crate::output::{self, Failure};
+use cli_common::options::Format;
+use cli_common::output::{self, Failure};
 use client::{Admin, Health};
 use serde_json::json;
 

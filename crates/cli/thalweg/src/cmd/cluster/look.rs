@@ -1,9 +1,9 @@
 //! Commands that only look at a cluster: log dirs, the metadata quorum, APIs, features.
 
 use crate::names;
-use crate::options::Format;
-use crate::output::{self, Failure, size};
-use crate::time::{format_millis, now_millis};
+use cli_common::options::Format;
+use cli_common::output::{self, Failure, size};
+use cli_common::time::{format_millis, now_millis};
 use client::{Admin, ClusterDescription, LogDirDescription, QuorumDescription, QuorumReplica, ServedApi};
 use metadata::{METADATA_VERSION, MetadataVersion};
 use serde_json::json;

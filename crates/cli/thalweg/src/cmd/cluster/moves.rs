@@ -1,8 +1,8 @@
 //! Moving replicas and leaders: the plan is shown first, and carried out when it is asked for.
 
 use crate::names;
-use crate::options::Format;
-use crate::output::{self, Failure};
+use cli_common::options::Format;
+use cli_common::output::{self, Failure};
 use client::plan::{Move, Spot, balanced, drained};
 use client::{Admin, Refused};
 use serde_json::json;

@@ -1,7 +1,7 @@
 //! How a record becomes bytes on stdout.
 
 use crate::cmd::schema::records::Decoder;
-use crate::output::bytes_as_json;
+use cli_common::output::bytes_as_json;
 use record::RecordView;
 use serde_json::{Value, json};
 

@@ -4,8 +4,8 @@ use super::print::Printer;
 use super::{Consume, OUT_BYTES};
 use crate::cmd::topic::chosen;
 use crate::names;
-use crate::output::{self, Failure, Progress};
 use crate::position::Position;
+use cli_common::output::{self, Failure, Progress};
 use client::{
     Admin, Client, Consumer, ConsumerOptions, GroupConsumer, GroupOptions, Isolation, OutOfRange, PartitionRecords,
     Place, Polled, Start,

@@ -4,7 +4,7 @@ use super::print::Printer;
 use super::reading::{flush, reader_is_gone, signals};
 use super::{Consume, OUT_BYTES};
 use crate::names;
-use crate::output::{self, Failure, Progress};
+use cli_common::output::{self, Failure, Progress};
 use client::{Admin, Client, Fate, ShareConsumer, ShareOptions, ShareRecords};
 use std::io::{self, IsTerminal};
 use std::ops::ControlFlow;

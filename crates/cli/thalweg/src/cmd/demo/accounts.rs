@@ -3,8 +3,9 @@
 //! Each transaction takes an amount from one account and gives it to another. Some are aborted in between. Readers of
 //! committed records must always count the same sum; readers of everything see money that was never moved.
 
-use super::rides::{Plan, make_topic, on_a_loop};
-use crate::output::Failure;
+use super::rides::{Plan, make_topic};
+use cli_common::output::Failure;
+use cli_common::runtime::block_on;
 use client::{
     Client, ClientOptions, Consumer, ConsumerOptions, Isolation, Producer, ProducerOptions, Start, ToSend,
     Transactional,
@@ -38,7 +39,7 @@ fn topic_of(plan: &Plan) -> String {
 
 pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
     let plan = plan.clone();
-    on_a_loop(async move {
+    block_on(async move {
         let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
         let topic = topic_of(&plan);
         make_topic(&client, &topic, 1, plan.replicas).await?;
@@ -83,7 +84,7 @@ async fn change(producer: &Producer, topic: &str, account: u64, amount: i64) -> 
         partition: Some(0),
         key: Some(account.as_bytes()),
         value: Some(amount.as_bytes()),
-        timestamp_ms: crate::time::now_millis(),
+        timestamp_ms: cli_common::time::now_millis(),
         ..ToSend::default()
     };
     producer.send(topic, &record).await?;

@@ -1,8 +1,9 @@
 //! A group of consumers that has read half of the rides, and what happens when a second consumer joins it.
 
-use super::rides::{Plan, on_a_loop};
+use super::rides::Plan;
 use crate::cmd::storage::new_cluster_id as random_id;
-use crate::output::Failure;
+use cli_common::output::Failure;
+use cli_common::runtime::block_on;
 use client::{Admin, Client, ClientOptions, CommittedOffset, Isolation, Lane, Place};
 use protocol::messages::consumer_group_heartbeat_request::{ConsumerGroupHeartbeatRequest, TopicPartitions};
 use std::borrow::Cow;
@@ -32,7 +33,7 @@ pub(super) struct Report {
 }
 
 pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
-    on_a_loop(async {
+    block_on(async {
         let client = Client::connect(&plan.bootstrap, ClientOptions::default()).await?;
         let admin = Admin::new(client.clone());
         let name = format!("{}-pricing", plan.topic);

@@ -1,9 +1,10 @@
 //! A demo with several nodes: each is a process of its own, and one is killed in the middle of the events.
 
 use super::DEFAULT_ADDRESS;
-use super::rides::{self, Plan, Report, on_a_loop};
+use super::rides::{self, Plan, Report};
 use crate::cmd::storage::{check_config, format_for};
-use crate::output::Failure;
+use cli_common::output::Failure;
+use cli_common::runtime::block_on;
 use client::{Admin, Client, ClientOptions, Producer, ProducerOptions, ToSend};
 use config::Properties;
 use rustix::process::{Pid, Signal, kill_process};
@@ -94,7 +95,7 @@ impl Nodes {
         let timing = Arc::new(Timing::default());
         let timed = {
             let (timing, bootstrap) = (Arc::clone(&timing), plan.bootstrap.clone());
-            aside("pulse", move || on_a_loop(time_records(&bootstrap, &timing)))?
+            aside("pulse", move || block_on(time_records(&bootstrap, &timing)))?
         };
         let mut events = {
             let plan = plan.clone();
@@ -106,7 +107,7 @@ impl Nodes {
             tokio::select! {
                 report = &mut events => break report.map_err(broken)??,
                 _ = looks.tick() => {
-                    if killed.is_none() && plan.sent.load(Ordering::Relaxed) >= plan.records / 2 {
+                    if killed.is_none() && plan.progress.position() >= plan.records / 2 {
                         killed = Some(self.kill_a_leader(plan, &timing).await?);
                     }
                 }
@@ -132,7 +133,7 @@ impl Nodes {
         let leader = topic.partitions.first().map(|partition| partition.leader);
         let member = self.members.iter_mut().find(|member| Some(member.id) == leader);
         let member = member.ok_or_else(|| Failure::said("partition 0 has no leader"))?;
-        let after = plan.sent.load(Ordering::Relaxed);
+        let after = plan.progress.position();
         timing.longest_us.store(0, Ordering::Release);
         if let Some(mut process) = member.process.take() {
             process.kill().and_then(|()| process.wait()).map_err(on(&member.folder))?;

@@ -3,7 +3,8 @@
 //! Every event can be computed from its key and its number, so the readers know what must come: each key's events in
 //! their order, none missing, none twice, no byte changed.
 
-use crate::output::Failure;
+use cli_common::output::Failure;
+use cli_common::runtime::block_on;
 use client::{
     Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, Producer, ProducerOptions, Start,
     ToSend, partition_for_key,
@@ -13,7 +14,6 @@ use std::collections::{BTreeMap, HashMap};
 use std::fmt::Write;
 use std::ops::ControlFlow;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 use tokio::time::{Duration, Instant};
 use types::SeededRng;
 
@@ -54,8 +54,8 @@ pub(super) struct Plan {
     pub(super) replicas: i16,
     /// Configs of the topic, when it is made.
     pub(super) configs: &'static [(&'static str, &'static str)],
-    /// Events that were handed to a producer.
-    pub(super) sent: Arc<AtomicU64>,
+    /// Counts the events that were handed to a producer.
+    pub(super) progress: indicatif::ProgressBar,
 }
 
 /// How it went.
@@ -108,21 +108,21 @@ fn events_of(records: u64, keys: usize, key: usize) -> u64 {
 
 pub(super) fn run(plan: &Plan) -> Result<Report, Failure> {
     let plan = Arc::new(plan.clone());
-    let starts = Arc::new(on_a_loop(prepare(&plan))?);
+    let starts = Arc::new(block_on(prepare(&plan))?);
     let begun = Instant::now();
     let readers = start(plan.consumers, "consumer", |index| {
         let (plan, starts) = (Arc::clone(&plan), Arc::clone(&starts));
-        move || on_a_loop(read(&plan, &starts, index))
+        move || block_on(read(&plan, &starts, index))
     })?;
     let writers = start(plan.producers, "producer", |index| {
         let plan = Arc::clone(&plan);
-        move || on_a_loop(write(&plan, index))
+        move || block_on(write(&plan, index))
     })?;
     let bytes = join(writers)?.into_iter().sum();
     let produce_seconds = begun.elapsed().as_secs_f64();
     let records: u64 = join(readers)?.into_iter().sum();
     let consume_seconds = begun.elapsed().as_secs_f64();
-    on_a_loop(check_ends(&plan, &starts))?;
+    block_on(check_ends(&plan, &starts))?;
     let starts = BTreeMap::clone(&starts);
     Ok(Report { starts, records, bytes, produce_seconds, consume_seconds })
 }
@@ -132,7 +132,7 @@ pub(super) fn read_again(plan: &Plan, report: &Report) -> Result<u64, Failure> {
     let (plan, starts) = (Arc::new(plan.clone()), Arc::new(report.starts.clone()));
     let readers = start(plan.consumers, "consumer", |index| {
         let (plan, starts) = (Arc::clone(&plan), Arc::clone(&starts));
-        move || on_a_loop(read(&plan, &starts, index))
+        move || block_on(read(&plan, &starts, index))
     })?;
     Ok(join(readers)?.into_iter().sum())
 }
@@ -156,11 +156,6 @@ fn join<T>(threads: Threads<T>) -> Result<Vec<T>, Failure> {
         thread.join().unwrap_or_else(|_| Err(Failure::said("a thread of the demo broke an invariant")))
     };
     threads.into_iter().map(ended).collect()
-}
-
-pub(super) fn on_a_loop<T>(job: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    runtime.map_err(|error| Failure::said(format!("cannot start: {error}")))?.block_on(job)
 }
 
 async fn connect(plan: &Plan) -> Result<Client, Failure> {
@@ -237,7 +232,7 @@ async fn write(plan: &Plan, index: usize) -> Result<u64, Failure> {
                 ..ToSend::default()
             };
             producer.send(&plan.topic, &record).await?;
-            plan.sent.fetch_add(1, Ordering::Relaxed);
+            plan.progress.inc(1);
         }
     }
     producer.flush().await?;
@@ -344,7 +339,7 @@ mod tests {
             began_ms: 1_800_000_000_000,
             replicas: 1,
             configs: &[],
-            sent: Arc::default(),
+            progress: indicatif::ProgressBar::hidden(),
         }
     }
 

@@ -1,7 +1,7 @@
 //! `thalweg demo --tiered`: most of the rides lie in an object store, and every one is read again.
 
 use super::rides::{self, Plan, Report};
-use crate::output::{Failure, grouped, line, size};
+use cli_common::output::{Failure, grouped, line, size};
 use client::{Admin, Client, ClientOptions};
 use config::Properties;
 use std::path::Path;
@@ -30,7 +30,8 @@ pub(super) fn set_store(properties: &mut Properties, store: &Path) {
 /// Sends the rides, waits until most of them have left the disk, and reads all of them once more.
 pub(super) fn run(plan: &Plan, store: &Path) -> Result<(), Failure> {
     let report = rides::run(plan)?;
-    let left = rides::on_a_loop(wait_for_the_store(plan))?;
+    plan.progress.finish_and_clear();
+    let left = cli_common::runtime::block_on(wait_for_the_store(plan))?;
     let began = Instant::now();
     let read = rides::read_again(plan, &report)?;
     tell(&report, (store, left), read, began.elapsed())

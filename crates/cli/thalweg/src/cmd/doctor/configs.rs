@@ -1,7 +1,7 @@
 //! Configs that are each in order and fight each other.
 
 use super::Finding;
-use crate::output::Failure;
+use cli_common::output::Failure;
 use client::{Admin, ConfigEntry, ConfigResource};
 use std::collections::BTreeMap;
 

@@ -1,8 +1,8 @@
 //! This machine: its limits, and the node that a server.properties describes.
 
 use super::{FREE_SHARE_MIN, Finding, nearly_full};
-use crate::cmd::storage::load_properties;
-use crate::output::Failure;
+use cli_common::output::Failure;
+use cli_common::properties::load_properties;
 use config::NodeConfig;
 use rustix::process::Resource;
 use std::path::Path;

@@ -1,7 +1,7 @@
 //! Whether brokers can be reached: where the user says, and where the cluster sends its clients.
 
 use super::Finding;
-use crate::output::Failure;
+use cli_common::output::Failure;
 use client::Admin;
 use network::{Channel, ChannelOptions, ClientSecurity};
 use std::net::IpAddr;

@@ -1,9 +1,9 @@
 //! `thalweg group describe`.
 
 use super::{journal, lag, sentence};
-use crate::options::Format;
-use crate::output::{self, Failure};
-use crate::time::now_millis;
+use cli_common::options::Format;
+use cli_common::output::{self, Failure};
+use cli_common::time::now_millis;
 use client::{
     Admin, CommittedOffset, GroupDescription, GroupExtras, GroupLag, GroupMember, Isolation, NextRecord, Place,
 };

@@ -1,7 +1,7 @@
 //! The last rebalances of a group, as its coordinator told them: the newest first, and moves by ranges of partitions.
 
-use crate::output::{self, Failure};
-use crate::time::format_millis;
+use cli_common::output::{self, Failure};
+use cli_common::time::format_millis;
 use client::GroupDescription;
 use serde_json::Value;
 

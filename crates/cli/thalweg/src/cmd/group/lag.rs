@@ -1,10 +1,10 @@
 //! `thalweg group lag`: the history that a group's coordinator keeps, and what it says of the hours to come.
 
 use super::sentence;
-use crate::options::{Connection, Format};
-use crate::output::{self, Failure};
-use crate::time::{format_millis, parse_duration_millis};
 use clap::Args;
+use cli_common::options::{Connection, Format};
+use cli_common::output::{self, Failure};
+use cli_common::time::{format_millis, parse_duration_millis};
 use client::{Admin, GroupDescription, GroupExtras, Place};
 use serde_json::{Value, json};
 use std::collections::BTreeMap;

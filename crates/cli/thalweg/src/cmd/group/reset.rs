@@ -3,11 +3,11 @@
 use super::{lag, sentence};
 use crate::cmd::topic::chosen;
 use crate::names;
-use crate::options::{Connection, Format};
-use crate::output::{self, Failure};
 use crate::position::{Position, position};
-use crate::time::{now_millis, parse_duration_millis, parse_millis};
 use clap::Args;
+use cli_common::options::{Connection, Format};
+use cli_common::output::{self, Failure};
+use cli_common::time::{now_millis, parse_duration_millis, parse_millis};
 use client::{Admin, CommittedOffset, GroupExtras, Isolation, Place};
 use serde_json::json;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,7 +1,7 @@
 //! The options of a producer, for every command that sends records.
 
-use crate::output::Failure;
 use clap::{Args, ValueEnum};
+use cli_common::output::Failure;
 use client::{Acks, ProducerOptions};
 use record::{Codec, Compression};
 use tokio::time::Duration;

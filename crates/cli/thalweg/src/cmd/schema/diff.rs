@@ -1,7 +1,7 @@
 //! Two versions side by side: the lines that changed, and whether each reads the other's data.
 
 use super::{files, said};
-use crate::output::{Failure, line};
+use cli_common::output::{Failure, line};
 use schema_formats::Roles;
 use schema_formats::registry::{State, Version, WhichVersion};
 

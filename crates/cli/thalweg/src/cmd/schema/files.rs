@@ -1,8 +1,8 @@
 //! Schemas in files: one to be registered, and all of a registry one a line.
 
 use super::said;
-use crate::output::{Failure, json};
 use clap::Args;
+use cli_common::output::{Failure, json};
 use schema_formats::SchemaType;
 use schema_formats::registry::{Change, NewSchema, Reference, Selection, State, Version};
 use serde_json::Value;

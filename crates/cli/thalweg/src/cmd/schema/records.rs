@@ -1,8 +1,8 @@
 //! Schemas of the records that `consume` reads and `produce` sends.
 
 use super::{change, files, said};
-use crate::output::Failure;
 use clap::Args;
+use cli_common::output::Failure;
 use client::Client;
 use record::RecordView;
 use schema_formats::avro::Form;

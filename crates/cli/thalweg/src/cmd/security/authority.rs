@@ -1,7 +1,7 @@
 //! A certificate authority that signs for the nodes and users of one cluster.
 
-use crate::output::Failure;
-use crate::time::now_millis;
+use cli_common::output::Failure;
+use cli_common::time::now_millis;
 use rcgen::{
     BasicConstraints, CertificateParams, DnType, ExtendedKeyUsagePurpose, IsCa, Issuer, KeyPair, KeyUsagePurpose,
     PKCS_ECDSA_P256_SHA256,

@@ -1,7 +1,7 @@
 //! The files that `thalweg security` writes: configurations in Kafka's own words, which its Java clients read as well.
 
 use super::authority;
-use crate::output::Failure;
+use cli_common::output::Failure;
 use std::io::Write;
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::Path;

@@ -3,9 +3,9 @@
 use super::files::{Content, Kind, base_offset, content_of, kind_of};
 use super::schema::Schemas;
 use super::{on, scan};
-use crate::options::Format;
-use crate::output::{Failure, bytes_as_json, line, plain};
-use crate::time::format_millis;
+use cli_common::options::Format;
+use cli_common::output::{Failure, bytes_as_json, line, plain};
+use cli_common::time::format_millis;
 use partition_log::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 use protocol::wire::DecodeError;
 use record::control::ControlType;

@@ -3,10 +3,10 @@
 mod scram;
 
 use super::load_config;
-use crate::options::{Format, feature};
-use crate::output::{Failure, json, line};
-use crate::time::now_millis;
 use clap::Args;
+use cli_common::options::{Format, feature};
+use cli_common::output::{Failure, json, line};
+use cli_common::time::now_millis;
 use config::NodeConfig;
 use metadata::{KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SUPPORTED_FEATURES};
 use partition_log::{MetaProperties, RealDisk};
@@ -27,7 +27,7 @@ pub(crate) struct FormatArgs {
     #[arg(long, short)]
     config: PathBuf,
     /// Set a config; may be repeated
-    #[arg(long, value_name = "NAME=VALUE", value_parser = crate::options::name_and_value)]
+    #[arg(long, value_name = "NAME=VALUE", value_parser = cli_common::options::name_and_value)]
     set: Vec<(String, String)>,
     /// Leave log dirs that are formatted already as they are, instead of failing
     #[arg(long, short = 'g')]

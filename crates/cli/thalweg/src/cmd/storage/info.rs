@@ -1,8 +1,8 @@
 //! `thalweg storage info`.
 
 use super::{load_config, on};
-use crate::options::Format;
-use crate::output::{Failure, grouped, json, line, size, table};
+use cli_common::options::Format;
+use cli_common::output::{Failure, grouped, json, line, size, table};
 use partition_log::{MetaProperties, PartitionDir, RealDisk, parse_partition_dir};
 use serde_json::json;
 use std::collections::BTreeMap;

@@ -5,7 +5,7 @@
 //! reading them cannot fail at run time; a test reads them all.
 
 use super::files::Content;
-use crate::output::hex_as_json;
+use cli_common::output::hex_as_json;
 use protocol::wire::{DecodeError, Reader, UnknownTags};
 use record::control::ControlType;
 use serde_json::{Map, Value, json};

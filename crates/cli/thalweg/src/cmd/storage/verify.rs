@@ -2,8 +2,8 @@
 
 use super::files::{Content, base_offset, content_of};
 use super::{on, scan};
-use crate::options::Format;
-use crate::output::{Failure, grouped, line, size};
+use cli_common::options::Format;
+use cli_common::output::{Failure, grouped, line, size};
 use partition_log::{OffsetEntry, ProducerStates, TimeEntry, TxnEntry};
 use protocol::metadata_record::MetadataRecord;
 use record::BatchView;

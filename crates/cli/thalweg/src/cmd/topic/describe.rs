@@ -1,10 +1,10 @@
 //! `thalweg topic describe`.
 
 use super::{remote, wanted};
-use crate::options::Format;
-use crate::output::{self, Failure, grouped, size};
-use crate::time::now_millis;
 use clap::Args;
+use cli_common::options::Format;
+use cli_common::output::{self, Failure, grouped, size};
+use cli_common::time::now_millis;
 use client::{Admin, ConfigResource, Isolation, PartitionMetadata, TopicMetadata};
 use schema_formats::registry::{State, Version, WhichVersion};
 use serde_json::{Value, json};

@@ -1,9 +1,9 @@
 //! `thalweg topic offsets`: Kafka's `kafka-get-offsets`.
 
 use super::{chosen, wanted};
-use crate::options::Format;
-use crate::output::{self, Failure};
 use crate::position::{FORMS, Position, position};
+use cli_common::options::Format;
+use cli_common::output::{self, Failure};
 use client::{Admin, Isolation, Start};
 use serde_json::json;
 

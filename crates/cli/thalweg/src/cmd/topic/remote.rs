@@ -1,6 +1,6 @@
 //! The bytes that a tiered topic has in its store, as `__remote_log_metadata` tells: the same on Apache Kafka.
 
-use crate::output::Failure;
+use cli_common::output::Failure;
 use client::{Client, Isolation, TopicMetadata, read_to_end};
 use remote_log::{Blueprint, METADATA_TOPIC, RemoteLog, RemoteSegment, SegmentState};
 use std::collections::{BTreeMap, BTreeSet};

@@ -2,9 +2,9 @@
 
 use super::chosen;
 use crate::names;
-use crate::options::Format;
-use crate::output::{self, Failure, grouped};
 use crate::position::Position;
+use cli_common::options::Format;
+use cli_common::output::{self, Failure, grouped};
 use client::{Admin, Isolation, Start};
 use serde_json::json;
 

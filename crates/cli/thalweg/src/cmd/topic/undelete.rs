@@ -4,9 +4,9 @@
 //! may be ended and run again.
 
 use super::remote::{self, Copies};
-use crate::options::Format;
-use crate::output::{self, Failure, size};
-use crate::time::{format_millis, now_millis};
+use cli_common::options::Format;
+use cli_common::output::{self, Failure, size};
+use cli_common::time::{format_millis, now_millis};
 use client::{Admin, ConfigResource, Isolation, NewTopic};
 use config::Origin;
 use remote_log::{Blueprint, SegmentState};

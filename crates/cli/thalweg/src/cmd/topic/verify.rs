@@ -1,8 +1,8 @@
 //! `thalweg topic verify`: Kafka's `kafka-replica-verification`, once and to the end.
 
 use super::wanted;
-use crate::options::Format;
-use crate::output::{self, Failure};
+use cli_common::options::Format;
+use cli_common::output::{self, Failure};
 use client::{Admin, Comparison, ConfigResource, TopicMetadata};
 use serde_json::json;
 

@@ -1,0 +1,61 @@
+//! What a node offers to the services in its child processes: its listeners, its ACLs, its users and its audit log.
+
+use crate::authentication::{dynamic_configs, scram_credential};
+use crate::broker::Broker;
+use crate::request::audit::Decision;
+use auth::{ScramCredential, ScramHash};
+use authorizer::Action;
+use config::NodeConfig;
+use std::net::SocketAddr;
+use std::sync::Arc;
+
+/// A handle to a running node for the supervisor of its services.
+#[derive(Clone)]
+pub struct ServiceHost {
+    pub(super) broker: Arc<Broker>,
+    pub(super) bound: Vec<(String, SocketAddr)>,
+}
+
+impl ServiceHost {
+    /// Returns the node's configuration, with the TLS and SASL settings that were changed at run time.
+    #[must_use]
+    pub fn config(&self) -> Arc<NodeConfig> {
+        let config = &self.broker.config;
+        let dynamic = dynamic_configs(config, &self.broker.image());
+        let pairs = dynamic.iter().map(|(name, value)| (name.as_str(), value.as_str()));
+        // The node itself logs invalid settings, and keeps the old ones too.
+        let changed = (!dynamic.is_empty()).then(|| config.with_dynamic(pairs).ok()).flatten();
+        changed.map_or_else(|| Arc::clone(config), Arc::new)
+    }
+
+    /// Returns the address of a listener for local clients: its advertised host, which its certificate names, and its
+    /// bound port.
+    #[must_use]
+    pub fn address_of(&self, listener: &str) -> String {
+        let found = self.bound.iter().find(|(name, _)| name == listener).or(self.bound.first());
+        let advertised = self.broker.config.listener(listener).map(|listener| listener.advertised.host.as_str());
+        let host = advertised.filter(|host| !host.is_empty()).unwrap_or("localhost");
+        format!("{host}:{}", found.map_or(0, |(_, address)| address.port()))
+    }
+
+    /// Returns whether the ACLs allow `action`. With `api`, also records the decision in the audit log under that name.
+    #[must_use]
+    pub fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool {
+        let rights = &self.broker.rights;
+        api.map_or_else(|| rights.allow(action), |api| rights.authorize_deferred(api, action))
+    }
+
+    /// Records a decision of the service `api` in the audit log.
+    pub fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
+        let Action { principal, host, operation, resource } = *action;
+        let (client_id, listener, because) = ("", "HTTP", &"of the ACLs on the topic or the cluster");
+        let decision = Decision { principal, host, client_id, listener, api, operation, resource, is_allowed, because };
+        self.broker.rights.audit.tell_of(&decision);
+    }
+
+    /// Returns a user's SCRAM credential.
+    #[must_use]
+    pub fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+        scram_credential(&self.broker.quorum.borrowed_image(), hash, user)
+    }
+}

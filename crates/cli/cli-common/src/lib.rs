@@ -1,0 +1,22 @@
+//! What the `thalweg` and `thalweg-sql` executables share.
+//!
+//! Data goes to standard output, and everything else to standard error. A failure is one sentence and a non-zero exit.
+
+pub mod allocator;
+mod clusters;
+pub mod notify;
+pub mod options;
+pub mod output;
+pub mod private;
+pub mod program;
+pub mod properties;
+pub mod runtime;
+pub mod signals;
+pub mod sql;
+pub mod time;
+
+/// Formats the examples after a command's help. The conformance test `our_examples_work` runs each of them.
+#[macro_export]
+macro_rules! examples {
+    ($($line:literal),+ $(,)?) => { concat!("Examples:", $("\n  ", $line),+) };
+}

@@ -1,0 +1,54 @@
+//! Tells systemd that the service has begun or ends: sd_notify(3), for units of `Type=notify`.
+
+use std::ffi::OsStr;
+use std::io;
+use std::os::linux::net::SocketAddrExt;
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+/// Clients are served.
+pub const READY: &str = "READY=1";
+/// A clean stop has begun.
+pub const STOPPING: &str = "STOPPING=1";
+
+/// Tells the one who started this process, where that is systemd.
+pub fn notify(state: &str) {
+    if let Some(socket) = std::env::var_os("NOTIFY_SOCKET")
+        && let Err(error) = send(&socket, state)
+    {
+        tracing::warn!(%error, state, "systemd could not be told");
+    }
+}
+
+fn send(socket: &OsStr, state: &str) -> io::Result<()> {
+    let address = match socket.as_bytes().strip_prefix(b"@") {
+        Some(name) => SocketAddr::from_abstract_name(name)?,
+        None => SocketAddr::from_pathname(socket)?,
+    };
+    UnixDatagram::unbound()?.send_to_addr(state.as_bytes(), &address).map(drop)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::{READY, send};
+    use std::ffi::OsString;
+    use std::os::linux::net::SocketAddrExt;
+    use std::os::unix::net::{SocketAddr, UnixDatagram};
+
+    #[test]
+    fn systemd_hears_it_at_a_path_and_at_an_abstract_name() {
+        let folder = test_util::Scratch::new("notify");
+        let path = folder.join("socket");
+        let name = format!("thalweg-test-{}", std::process::id());
+        let abstract_name = SocketAddr::from_abstract_name(&name).expect("a name");
+        for (listener, socket) in [
+            (UnixDatagram::bind(&path), path.into_os_string()),
+            (UnixDatagram::bind_addr(&abstract_name), OsString::from(format!("@{name}"))),
+        ] {
+            send(&socket, READY).expect("it listens");
+            let mut heard = [0; 64];
+            let len = listener.expect("a socket").recv(&mut heard).expect("a message");
+            assert_eq!(&heard[..len], b"READY=1");
+        }
+    }
+}

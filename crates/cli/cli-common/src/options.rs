@@ -1,0 +1,236 @@
+//! Options that several commands take.
+
+use crate::clusters::Clusters;
+use crate::output::Failure;
+pub use crate::output::Format;
+use crate::properties::{load_properties, resolve_placeholders};
+use auth::Mechanism;
+use clap::Args;
+use client::{Client, ClientOptions};
+use config::Properties;
+use http_server::{Limits, Listener, ListenerOptions};
+use network::ClientSecurity;
+use std::ffi::OsString;
+use std::path::PathBuf;
+use std::sync::Arc;
+use supervisor::{AnonymousAccess, ClusterAccess, Endpoint, LoginAccess};
+use telemetry::{LogFormat, LogLevels};
+use tokio::time::Duration;
+
+/// How long a command goes on without an answer when the user does not say.
+const TIMEOUT: Duration = Duration::from_secs(30);
+
+/// The address of a node on this machine.
+const LOCAL: &str = "127.0.0.1:9092";
+
+/// The options of commands that serve HTTP beside any cluster.
+#[derive(Args, Clone)]
+pub struct HttpOptions {
+    /// A PEM file with the key and the certificate of this service, for --listen https://HOST:PORT
+    #[arg(long, value_name = "FILE")]
+    tls_key: Option<PathBuf>,
+    /// Let everybody in who reaches the port, also from other machines, though nobody logs in
+    #[arg(long)]
+    insecure_listener: bool,
+    /// The maximum number of concurrent requests from one IP address
+    #[arg(long, value_name = "COUNT", default_value_t = Limits::default().connections_per_address)]
+    max_connections_per_ip: usize,
+}
+
+impl HttpOptions {
+    /// Returns the options for the listeners of a standalone service.
+    pub fn listener_options(&self, access: &ClusterAccess) -> Result<ListenerOptions, Failure> {
+        let tls = access.tls_server();
+        Ok(ListenerOptions {
+            tls: tls.map_err(|error| Failure::said(error.to_string().replace("ssl.keystore.location", "--tls-key")))?,
+            users_log_in: access.logins.is_some(),
+            hides_passwords: false,
+            may_be_insecure: self.insecure_listener,
+            limits: Limits { connections_per_address: self.max_connections_per_ip, ..Limits::default() },
+        })
+    }
+
+    /// Opens the listener of a standalone service.
+    pub fn listen(&self, address: &str, access: &ClusterAccess) -> Result<Listener, Failure> {
+        Ok(Listener::open(address, &self.listener_options(access)?)?)
+    }
+}
+
+/// The options of every command that talks to a cluster.
+#[derive(Args, Clone)]
+pub struct Connection {
+    /// Brokers to ask first, HOST:PORT[,HOST:PORT].. [default: 127.0.0.1:9092] [env: THALWEG_BOOTSTRAP]
+    #[arg(
+        long,
+        short = 'b',
+        aliases = ["bootstrap-server", "bootstrap-servers", "brokers", "broker-list"],
+        value_name = "HOST:PORT",
+        conflicts_with = "cluster",
+        global = true
+    )]
+    bootstrap: Option<String>,
+    /// The cluster of this name in ~/.config/thalweg/clusters, whose lines are NAME=HOST:PORT [env: THALWEG_CLUSTER]
+    #[arg(long, short = 'X', value_name = "NAME", global = true)]
+    cluster: Option<String>,
+    /// A client's configuration as Kafka's tools read it: security.protocol, ssl.*, sasl.*, bootstrap.servers [env:
+    /// THALWEG_COMMAND_CONFIG]
+    #[arg(long, value_name = "FILE", aliases = ["consumer.config", "producer.config"], global = true)]
+    command_config: Option<PathBuf>,
+    /// How to print results
+    #[arg(long, short, value_enum, default_value_t = Format::Text, global = true)]
+    pub output: Format,
+    /// Give up after this many seconds [default: 30]
+    #[arg(long, value_name = "SECONDS", global = true, value_parser = seconds())]
+    timeout: Option<u64>,
+    /// Say more on stderr: -v retries, -vv everything
+    #[arg(long, short, action = clap::ArgAction::Count, global = true)]
+    pub verbose: u8,
+}
+
+impl Connection {
+    /// How long a command may go without what it waits for.
+    pub fn timeout(&self) -> Duration {
+        self.given_timeout().unwrap_or(TIMEOUT)
+    }
+
+    /// The same where the user has said it.
+    pub fn given_timeout(&self) -> Option<Duration> {
+        self.timeout.map(Duration::from_secs)
+    }
+
+    /// The client's configuration: the file of the command line, of the environment, or of the cluster that is meant.
+    pub fn settings(&self) -> Result<Properties, Failure> {
+        let file = match self.command_config.clone().or_else(|| set("THALWEG_COMMAND_CONFIG").map(PathBuf::from)) {
+            Some(file) => Some(file),
+            // An address that is given is that of no cluster with a name.
+            None if self.bootstrap.is_some() || (self.cluster.is_none() && set("THALWEG_BOOTSTRAP").is_some()) => None,
+            None => {
+                let name = self.cluster.clone().or_else(|| set("THALWEG_CLUSTER"));
+                Clusters::of_the_user()?.settings(name.as_deref())
+            }
+        };
+        let Some(file) = file else { return Ok(Properties::default()) };
+        resolve_placeholders(&load_properties(&file)?, &file.display().to_string())
+    }
+
+    /// How connections are protected, and who the user is.
+    pub fn security(&self) -> Result<Option<Arc<ClientSecurity>>, Failure> {
+        let settings = self.settings()?;
+        let security = ClientSecurity::read(&|name| settings.get(name).map(str::to_owned));
+        security.map_err(|why| Failure::said(format!("the client's configuration: {why}")))
+    }
+
+    /// Returns how a standalone service reaches this cluster. If the cluster uses SASL, users log in with their own
+    /// credentials.
+    pub fn service_access(&self, http: &HttpOptions) -> Result<ClusterAccess, Failure> {
+        let settings = self.settings()?;
+        let protocol = settings.get("security.protocol").unwrap_or_default().to_ascii_uppercase();
+        let mechanism = settings.get("sasl.mechanism").and_then(|name| Mechanism::parse(name.trim()).ok());
+        let owned = |(name, value): (&str, &str)| (name.to_owned(), value.to_owned());
+        let service = Endpoint { bootstrap: self.bootstrap()?, properties: settings.iter().map(owned).collect() };
+        let logins = mechanism
+            .filter(|_| protocol.starts_with("SASL_"))
+            .map(|mechanism| LoginAccess { endpoint: service.clone(), mechanisms: vec![mechanism.name().to_owned()] });
+        let anonymous = if logins.is_some() { AnonymousAccess::Rejected } else { AnonymousAccess::Trusted };
+        let key_store = |path: &PathBuf| {
+            [("ssl.keystore.type", "PEM"), ("ssl.keystore.location", &path.display().to_string())].map(owned).into()
+        };
+        let tls = http.tls_key.as_ref().map(key_store);
+        Ok(ClusterAccess { service, anonymous, logins, acts_for_users: false, tls })
+    }
+
+    /// The addresses to ask first: those of the command line, of the environment, of the client's configuration, of the
+    /// cluster that the user calls `default`, or this machine's.
+    pub fn bootstrap(&self) -> Result<String, Failure> {
+        if let Some(addresses) = &self.bootstrap {
+            return Ok(addresses.clone());
+        }
+        if let Some(name) = &self.cluster {
+            return Clusters::of_the_user()?.find(name);
+        }
+        let settings = self.settings()?;
+        let of_the_file = settings.get("bootstrap.servers").map(str::to_owned);
+        // A file that is named here is meant more than what is always set.
+        let (first, second) = match self.command_config {
+            Some(_) => (of_the_file, set("THALWEG_BOOTSTRAP")),
+            None => (set("THALWEG_BOOTSTRAP"), of_the_file),
+        };
+        if let Some(addresses) = first.or(second) {
+            return Ok(addresses);
+        }
+        let clusters = Clusters::of_the_user()?;
+        match set("THALWEG_CLUSTER") {
+            Some(name) => clusters.find(&name),
+            None => Ok(clusters.default().unwrap_or_else(|| LOCAL.to_owned())),
+        }
+    }
+
+    /// Connects as the arguments say.
+    pub async fn connect(&self) -> Result<Client, Failure> {
+        let timeout = self.timeout();
+        let channel = network::ChannelOptions {
+            client_id: "thalweg-cli".to_owned(),
+            connect_timeout: timeout.min(Duration::from_secs(10)),
+            request_timeout: timeout,
+            security: self.security()?,
+            ..network::ChannelOptions::default()
+        };
+        Ok(Client::connect(&self.bootstrap()?, ClientOptions { channel, api_timeout: timeout }).await?)
+    }
+}
+
+/// A variable of the environment that is set to something.
+fn set(name: &str) -> Option<String> {
+    std::env::var(name).ok().filter(|value| !value.is_empty())
+}
+
+/// The options of a node's log, for every command that runs a node.
+#[derive(Args, Clone)]
+pub struct LogOptions {
+    /// Which log lines are written to stderr: off, error, warn, info, debug or trace, also of parts of the node
+    /// (info,thalweg_server=debug) [default: info, warn for a demo]
+    #[arg(long, env = "THALWEG_LOG", value_name = "LEVEL[,LOGGER=LEVEL]")]
+    log_level: Option<LogLevels>,
+    /// How log lines look
+    #[arg(long, value_enum, default_value_t = Format::Text)]
+    log_format: Format,
+}
+
+impl LogOptions {
+    /// Returns the arguments that make a child process log in the same way. `default` is its level unless one is set.
+    #[must_use]
+    pub fn to_args(&self, default: &LogLevels) -> [OsString; 2] {
+        let format = if self.log_format == Format::Json { "json" } else { "text" };
+        let levels = self.log_level.as_ref().unwrap_or(default);
+        [format!("--log-level={levels}").into(), format!("--log-format={format}").into()]
+    }
+
+    /// Sets the log up; `otherwise` is written unless the user says what.
+    pub fn init(&self, otherwise: LogLevels) {
+        let format = match self.log_format {
+            Format::Text => LogFormat::Text,
+            Format::Json => LogFormat::Json,
+        };
+        telemetry::init_logs(format, self.log_level.as_ref().unwrap_or(&otherwise));
+    }
+}
+
+/// At most a year: what is longer overflows a deadline.
+fn seconds() -> clap::builder::RangedU64ValueParser {
+    clap::value_parser!(u64).range(1..=366 * 24 * 60 * 60)
+}
+
+/// `NAME=VALUE`.
+pub fn name_and_value(text: &str) -> Result<(String, String), String> {
+    match text.split_once('=') {
+        Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_owned(), value.to_owned())),
+        _ => Err(format!("`{text}` is not NAME=VALUE")),
+    }
+}
+
+/// `NAME=LEVEL`, of a feature.
+pub fn feature(text: &str) -> Result<(String, i16), String> {
+    let (name, level) = name_and_value(text)?;
+    let level = level.trim().parse().map_err(|_| format!("the level of `{text}` is not a number"))?;
+    Ok((name, level))
+}

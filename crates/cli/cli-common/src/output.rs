@@ -1,0 +1,206 @@
+//! Sentences, tables, JSON lines, and progress on a terminal.
+
+use indicatif::ProgressBar;
+use serde_json::{Value, json};
+use std::borrow::Cow;
+use std::fmt::Display;
+use std::io::{self, Write};
+use tokio::time::Instant;
+
+/// How results are printed.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
+pub enum Format {
+    /// For people
+    Text,
+    /// For programs
+    Json,
+}
+
+/// Why a command ends without success.
+#[derive(Debug)]
+pub enum Failure {
+    /// One sentence for the user.
+    Said(String),
+    /// The reader of our output has closed it.
+    ReaderGone,
+}
+
+impl Failure {
+    /// Creates a failure with a message for the user.
+    pub fn said(sentence: impl Display) -> Failure {
+        Failure::Said(sentence.to_string())
+    }
+}
+
+/// A bare I/O error is taken for one of writing the output. Give any other its context with [`Failure::said`].
+impl<E: std::error::Error + 'static> From<E> for Failure {
+    fn from(error: E) -> Self {
+        match (&error as &dyn std::error::Error).downcast_ref::<io::Error>().map(io::Error::kind) {
+            Some(io::ErrorKind::BrokenPipe) => Failure::ReaderGone,
+            Some(_) => Failure::said(format!("cannot write the output: {error}")),
+            None => Failure::said(error),
+        }
+    }
+}
+
+/// Prints one line of text.
+pub fn line(text: impl Display) -> Result<(), Failure> {
+    writeln!(io::stdout().lock(), "{text}").map_err(Failure::from)
+}
+
+/// Says to people why nothing is printed. Programs get their empty list.
+pub fn none(format: Format, sentence: &str) {
+    if format == Format::Text {
+        eprintln!("thalweg: {sentence}");
+    }
+}
+
+/// Prints one JSON value in one line.
+pub fn json(value: &Value) -> Result<(), Failure> {
+    line(value)
+}
+
+/// Bytes of a record in JSON: UTF-8 as a string, other bytes as `{"hex": ".."}`, so that nothing is lost or guessed.
+pub fn bytes_as_json(bytes: Option<&[u8]>) -> Value {
+    let Some(bytes) = bytes else { return Value::Null };
+    match std::str::from_utf8(bytes) {
+        Ok(text) => Value::String(text.to_owned()),
+        Err(_) => hex_as_json(bytes),
+    }
+}
+
+/// Bytes that are no text in JSON.
+pub fn hex_as_json(bytes: &[u8]) -> Value {
+    json!({"hex": bytes.iter().map(|byte| format!("{byte:02x}")).collect::<String>()})
+}
+
+/// Words of others, such as a client's id or its reasons, as a terminal may show them: what would move the cursor,
+/// begin a line or turn the text around is spelled out.
+pub fn plain(text: &str) -> Cow<'_, str> {
+    let acts = |c: char| {
+        c.is_control() || matches!(c, '\u{200e}' | '\u{200f}' | '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+    };
+    if !text.contains(acts) {
+        return Cow::Borrowed(text);
+    }
+    text.chars().map(|c| if acts(c) { c.escape_default().to_string() } else { c.to_string() }).collect()
+}
+
+/// Prints rows under headings, in columns as wide as they must be. Cells may hold words of others.
+pub fn table(headings: &[&str], rows: &[Vec<String>]) -> Result<(), Failure> {
+    let mut table = comfy_table::Table::new();
+    table.load_style(comfy_table::presets::NOTHING).set_header(headings);
+    table.add_rows(rows.iter().map(|row| row.iter().map(|cell| plain(cell))));
+    table.column_iter_mut().for_each(|column| _ = column.set_padding((0, 2)));
+    table.lines().try_for_each(|text| line(text.trim_end()))
+}
+
+/// The progress of a bulk command. It is shown only if standard error is a terminal.
+pub struct Progress {
+    what: &'static str,
+    bar: ProgressBar,
+    begun: Instant,
+    /// The number of records so far.
+    pub records: u64,
+    /// Their size in bytes.
+    pub bytes: u64,
+}
+
+impl Progress {
+    /// Starts counting. `what` is the verb of the message, such as `sent`.
+    #[must_use]
+    pub fn new(what: &'static str, is_shown: bool) -> Progress {
+        let bar = if is_shown { ProgressBar::new_spinner() } else { ProgressBar::hidden() };
+        Progress { what, bar, begun: Instant::now(), records: 0, bytes: 0 }
+    }
+
+    /// Counts a batch of records.
+    pub fn add(&mut self, records: u64, bytes: u64) {
+        self.records += records;
+        self.bytes += bytes;
+        if !self.bar.is_hidden() {
+            self.bar.set_message(self.sentence());
+        }
+    }
+
+    /// Replaces the progress line with a summary.
+    pub fn end(&self) {
+        if !self.bar.is_hidden() {
+            self.bar.finish_and_clear();
+            eprintln!("{}", self.sentence());
+        }
+    }
+
+    /// Returns the totals and rates so far.
+    pub fn sentence(&self) -> String {
+        let seconds = self.begun.elapsed().as_secs_f64().max(1e-9);
+        let per_second = |n: u64| (n as f64 / seconds) as u64;
+        format!(
+            "{} {} records, {} ({} records/s, {}/s)",
+            self.what,
+            grouped(self.records),
+            size(self.bytes),
+            grouped(per_second(self.records)),
+            size(per_second(self.bytes))
+        )
+    }
+}
+
+/// Partitions in ranges: `0-7,9`.
+pub fn ranges(partitions: &[i32]) -> String {
+    let mut sorted = partitions.to_vec();
+    sorted.sort_unstable();
+    let ranges = sorted.chunk_by(|a, b| *a + 1 == *b);
+    let range = |range: &[i32]| match range {
+        [first, .., last] => format!("{first}-{last}"),
+        one => one.iter().map(i32::to_string).collect(),
+    };
+    ranges.map(range).collect::<Vec<_>>().join(",")
+}
+
+/// `1234567` as `1,234,567`.
+pub fn grouped(number: u64) -> String {
+    let digits = number.to_string();
+    let mut out = String::new();
+    for (i, digit) in digits.chars().enumerate() {
+        if i > 0 && (digits.len() - i).is_multiple_of(3) {
+            out.push(',');
+        }
+        out.push(digit);
+    }
+    out
+}
+
+/// Bytes for people, in powers of 1024.
+pub fn size(bytes: u64) -> String {
+    let mut value = bytes as f64;
+    for unit in ["B", "KiB", "MiB", "GiB"] {
+        if value < 1024.0 {
+            return if unit == "B" { format!("{bytes} B") } else { format!("{value:.1} {unit}") };
+        }
+        value /= 1024.0;
+    }
+    format!("{value:.1} TiB")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn partitions_in_ranges() {
+        assert_eq!(ranges(&[9, 0, 1, 2]), "0-2,9");
+        assert_eq!(ranges(&[1, 0, 5, 4]), "0-1,4-5");
+        assert_eq!((ranges(&[]), ranges(&[7])), (String::new(), "7".to_owned()));
+    }
+
+    #[test]
+    fn numbers_for_people() {
+        assert_eq!(grouped(0), "0");
+        assert_eq!(grouped(999), "999");
+        assert_eq!(grouped(1_234_567), "1,234,567");
+        assert_eq!(size(1023), "1023 B");
+        assert_eq!(size(1536), "1.5 KiB");
+        assert_eq!(size(3 << 40), "3.0 TiB");
+    }
+}

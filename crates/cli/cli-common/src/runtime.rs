@@ -1,0 +1,65 @@
+//! Runs a command to its end, and turns its outcome into an exit status.
+
+use crate::notify::{READY, notify};
+use crate::output::{Failure, line};
+use crate::signals::Endings;
+use http_server::Service;
+use std::fmt::Display;
+use std::pin::Pin;
+use std::process::ExitCode;
+use std::time::Duration;
+use telemetry::LogFormat;
+
+/// How often the threads of services are checked.
+const HEALTH_CHECK_INTERVAL: Duration = Duration::from_millis(500);
+
+/// Runs `job` on a new single-threaded runtime.
+pub fn block_on<T>(job: impl Future<Output = Result<T, Failure>>) -> Result<T, Failure> {
+    // Without the box, the runtime would be compiled again for each future.
+    fn run<T>(job: Pin<Box<dyn Future<Output = Result<T, Failure>> + '_>>) -> Result<T, Failure> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+        runtime.map_err(|error| Failure::said(format!("cannot start: {error}")))?.block_on(job)
+    }
+    run(Box::pin(job))
+}
+
+/// Runs a client command with the log level of its `-v` flags.
+pub fn client_command(verbose: u8, command: impl Future<Output = Result<(), Failure>>) -> Result<(), Failure> {
+    let level = ["warn", "debug", "trace"][usize::from(verbose.min(2))];
+    telemetry::init_logs(LogFormat::Text, &level.parse().map_err(Failure::said)?);
+    block_on(command)
+}
+
+/// Calls `on_ready`, and serves until a termination signal arrives. Fails if one of the services does.
+pub fn serve(services: &[Service], on_ready: impl FnOnce() -> Result<(), Failure>) -> Result<(), Failure> {
+    block_on(async {
+        let mut endings = Endings::new()?;
+        on_ready()?;
+        while tokio::time::timeout(HEALTH_CHECK_INTERVAL, endings.next()).await.is_err() {
+            if let Some(failed) = services.iter().find(|service| service.has_failed()) {
+                return Err(Failure::said(format!("the service at {} has failed; see the log", failed.url())));
+            }
+        }
+        Ok(())
+    })
+}
+
+/// Reports to systemd and on standard output that a standalone service is ready at `address`.
+pub fn announce(address: impl Display) -> Result<(), Failure> {
+    notify(READY);
+    line(format_args!("ready {address}"))
+}
+
+/// Prints a failure, and returns the exit status for `outcome`.
+#[must_use]
+pub fn exit_code(outcome: Result<(), Failure>) -> ExitCode {
+    telemetry::flush_logs();
+    match outcome {
+        // A reader that closes the output, as `head` does, is not a failure.
+        Ok(()) | Err(Failure::ReaderGone) => ExitCode::SUCCESS,
+        Err(Failure::Said(message)) => {
+            eprintln!("thalweg: {message}");
+            ExitCode::FAILURE
+        }
+    }
+}

@@ -1,0 +1,32 @@
+//! The signals that ask a program to end: SIGTERM, SIGINT, and SIGHUP of a terminal that is closed, as for Kafka.
+
+use crate::output::Failure;
+use tokio::signal::unix::{Signal, SignalKind, signal};
+
+/// From its making on these signals do not end the process.
+pub struct Endings {
+    terminate: Signal,
+    interrupt: Signal,
+    hangup: Signal,
+}
+
+impl Endings {
+    /// Installs the signal handlers.
+    pub fn new() -> Result<Endings, Failure> {
+        let hear = |kind| signal(kind).map_err(|error| Failure::said(format!("cannot wait for signals: {error}")));
+        Ok(Endings {
+            terminate: hear(SignalKind::terminate())?,
+            interrupt: hear(SignalKind::interrupt())?,
+            hangup: hear(SignalKind::hangup())?,
+        })
+    }
+
+    /// Waits for the next one.
+    pub async fn next(&mut self) {
+        tokio::select! {
+            _ = self.terminate.recv() => {}
+            _ = self.interrupt.recv() => {}
+            _ = self.hangup.recv() => {}
+        }
+    }
+}

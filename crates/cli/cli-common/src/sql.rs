@@ -1,0 +1,98 @@
+//! The interface of the `thalweg-sql` executable. `thalweg` needs it for its help, and to start that executable.
+
+use crate::examples;
+use crate::options::{Connection, HttpOptions, LogOptions};
+use crate::output::Failure;
+use clap::Args;
+use serde::{Deserialize, Serialize};
+use std::net::IpAddr;
+use std::path::PathBuf;
+use supervisor::ClusterAccess;
+
+const EXECUTABLE: &str = "thalweg-sql";
+
+/// Returns the path of `thalweg-sql`: next to this executable, or else on the `PATH`.
+pub fn executable() -> Result<PathBuf, Failure> {
+    let sibling = std::env::current_exe().ok().map(|this| this.with_file_name(EXECUTABLE));
+    sibling.filter(|path| path.is_file()).or_else(|| crate::program::on_path(EXECUTABLE)).ok_or_else(|| {
+        Failure::said(format!(
+            "the {EXECUTABLE} executable was not found next to thalweg or on the PATH. Packages include it; in a source \
+             tree, `cargo build` builds it"
+        ))
+    })
+}
+
+/// Run SQL statements on topics
+#[derive(Args)]
+#[command(after_help = examples!(
+    "thalweg sql -e 'SELECT * FROM rides LIMIT 3'",
+    "thalweg sql -e 'SELECT COUNT(*) AS n FROM rides' -o json",
+))]
+pub struct ShellArgs {
+    /// Files of statements, which run first; `-` is the standard input
+    pub file: Vec<PathBuf>,
+    /// Statements; may be repeated [default: the standard input, where there is no file either]
+    #[arg(long, short, value_name = "SQL")]
+    pub execute: Vec<String>,
+    /// Then answer clients of Postgres, such as psql, on this port of this machine; 0 takes a free one
+    #[arg(long, value_name = "PORT")]
+    pub postgres: Option<u16>,
+    /// The schema registry of Avro, Protobuf and JSON Schema [default: schema.registry.url of the client's
+    /// configuration, else the schemas that the cluster keeps]
+    #[arg(long, value_name = "URL")]
+    pub schema_registry: Option<String>,
+    /// The cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+}
+
+/// Run the SQL server for any Kafka cluster; all of its users share one Kafka identity
+#[derive(Args)]
+#[command(after_help = examples!("thalweg sql-server --bootstrap-server 127.0.0.1:9092 --listen 127.0.0.1:8088"))]
+pub struct ServerArgs {
+    /// The address of ksqlDB's REST API, with https:// for TLS; port 0 picks a free port
+    #[arg(long, short, value_name = "HOST:PORT", default_value = "127.0.0.1:8088")]
+    pub listen: String,
+    /// Also serve PostgreSQL clients, such as psql, at this address
+    #[arg(long, value_name = "HOST:PORT")]
+    pub postgres: Option<String>,
+    /// The directory for the local state of queries
+    #[arg(long, value_name = "DIR", default_value = "thalweg-sql-state")]
+    pub state_dir: PathBuf,
+    /// The listener's security.
+    #[command(flatten)]
+    pub http: HttpOptions,
+    /// The cluster.
+    #[command(flatten)]
+    pub connection: Connection,
+    /// The log.
+    #[command(flatten)]
+    pub log: LogOptions,
+}
+
+/// A statement from the console, sent to the standard input of `thalweg-sql console-statement`.
+///
+/// The process responds with JSON lines: `{"topics": [..]}` before it reads any record, then the lines of
+/// `console::Sql`, and `{"error": ".."}` if it fails.
+#[derive(Serialize, Deserialize)]
+pub struct ConsoleStatement {
+    /// The console's cluster.
+    pub access: ClusterAccess,
+    /// The user's credentials, or `None` for an anonymous user.
+    pub credentials: Option<ConsoleCredentials>,
+    /// The user's address.
+    pub host: IpAddr,
+    /// The SQL text.
+    pub statement: String,
+    /// The memory limit of the process, in bytes.
+    pub memory_bytes_max: usize,
+}
+
+/// The credentials of a console user.
+#[derive(Serialize, Deserialize)]
+pub struct ConsoleCredentials {
+    /// The user name, or `None` if `secret` is an OAuth token.
+    pub user: Option<String>,
+    /// The password or the token.
+    pub secret: String,
+}

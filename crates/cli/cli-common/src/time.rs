@@ -1,0 +1,84 @@
+//! Times as people write them: RFC 3339, or `@` and milliseconds since 1970.
+
+use jiff::civil::DateTime;
+use jiff::tz::Offset;
+use jiff::{Span, SpanRelativeTo, Timestamp};
+use std::time::SystemTime;
+
+/// Milliseconds since 1970.
+#[expect(clippy::disallowed_methods, reason = "records and snapshots carry the time at which they are made")]
+pub fn now_millis() -> i64 {
+    let since = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH);
+    since.map_or(0, |since| i64::try_from(since.as_millis()).unwrap_or(i64::MAX))
+}
+
+/// Parses `2026-11-24`, `2026-11-24T10:00`, `2026-11-24T10:00:00.250Z`, `...+01:00` or `@1795514400000` as milliseconds
+/// since 1970. A time without an offset is UTC.
+pub fn parse_millis(text: &str) -> Option<i64> {
+    if let Some(millis) = text.strip_prefix('@') {
+        return millis.parse().ok();
+    }
+    // ISO 8601 also allows 20261124, which looks like an offset, and a zone name, which would be ignored.
+    if text.get(4..5) != Some("-") || text.contains('[') {
+        return None;
+    }
+    let in_utc = || Offset::UTC.to_timestamp(text.parse::<DateTime>().ok()?).ok();
+    text.parse::<Timestamp>().ok().or_else(in_utc).map(Timestamp::as_millisecond)
+}
+
+/// Parses `90s`, `15m`, `2h`, `7d`, or ISO 8601's `P1DT2H3M4S` as milliseconds.
+pub fn parse_duration_millis(text: &str) -> Option<i64> {
+    let duration = text.parse::<Span>().ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok()?;
+    i64::try_from(duration.as_millis()).ok().filter(|millis| *millis >= 0)
+}
+
+/// Formats milliseconds since 1970 as RFC 3339 in UTC, or as `@MILLIS` if the year is out of range.
+pub fn format_millis(millis: i64) -> String {
+    Timestamp::from_millisecond(millis).map_or_else(|_| format!("@{millis}"), |time| format!("{time:.3}"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn times_are_read_as_people_write_them() {
+        for (text, millis) in [
+            ("1970-01-01", 0),
+            ("@1234", 1234),
+            ("2026-11-24T10:00:00.250Z", 1_795_514_400_250),
+            ("2026-11-24T11:00:00.25+01:00", 1_795_514_400_250),
+            ("2026-11-24 10:00", 1_795_514_400_000),
+            ("2024-02-29T00:00:00Z", 1_709_164_800_000),
+        ] {
+            assert_eq!(parse_millis(text), Some(millis), "{text}");
+        }
+        for text in
+            ["", "12", "2026-13-01", "2026-11-24T25:00", "x", "@", "2026-02-31", "20261124", "2026-11-24T10:00Zx"]
+        {
+            assert_eq!(parse_millis(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn durations_are_read() {
+        for (text, millis) in
+            [("90s", 90_000), ("1h30m", 5_400_000), ("7d", 604_800_000), ("PT10S", 10_000), ("P1DT2H", 93_600_000)]
+        {
+            assert_eq!(parse_duration_millis(text), Some(millis), "{text}");
+        }
+        for text in ["", "5", "s", "1m1h", "5x", "P", "1s1s", "99999999999999999d", "PT1D"] {
+            assert_eq!(parse_duration_millis(text), None, "{text}");
+        }
+    }
+
+    #[test]
+    fn what_is_printed_can_be_read_again() {
+        for millis in [0, -1, 1_795_514_400_250, 1_709_164_799_999, 253_402_300_799_999] {
+            if millis >= 0 {
+                assert_eq!(parse_millis(&format_millis(millis)), Some(millis));
+            }
+        }
+        assert_eq!(format_millis(-1), "1969-12-31T23:59:59.999Z");
+    }
+}

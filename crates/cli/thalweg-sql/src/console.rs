@@ -1,0 +1,137 @@
+//! Runs one read-only statement for the console, with the permissions of the console's user.
+//!
+//! Each statement has its own process, so that none can exhaust the memory of the console or the schema registry.
+
+use auth::{Credentials, Secret};
+use cli_common::output::{self, Failure};
+use cli_common::sql::{ConsoleCredentials, ConsoleStatement};
+use cli_common::time::now_millis;
+use client::Client;
+use schema_registry::Users;
+use serde_json::{Value as Json, json};
+use sql_planner::{Catalog, Outcome, Type, Value};
+use sql_server::{Error, Patience, Registered, Session, Sink, kept_queries};
+use std::sync::Arc;
+use std::time::Duration;
+
+/// A browser shows no more.
+const ROWS_MAX: usize = 10_000;
+const PATIENCE: Patience = Patience { silence_max: Duration::from_secs(30), following: None };
+
+/// Reads a [`ConsoleStatement`] from standard input, and writes its result to standard output.
+pub(crate) async fn run() -> Result<(), Failure> {
+    supervisor::exit_with_parent().map_err(Failure::said)?;
+    let request: ConsoleStatement = serde_json::from_reader(std::io::stdin().lock())?;
+    supervisor::limit_memory(request.memory_bytes_max).map_err(Failure::said)?;
+    match run_statement(request).await {
+        Err(Failure::Said(message)) => output::json(&json!({"error": message})),
+        outcome => outcome,
+    }
+}
+
+async fn run_statement(request: ConsoleStatement) -> Result<(), Failure> {
+    let credentials = request.credentials.map(|ConsoleCredentials { user, secret }| match user {
+        Some(user) => Credentials::Password { user, password: Secret::new(secret), is_token: false },
+        None => Credentials::Bearer(Secret::new(secret)),
+    });
+    // The console has already rejected anonymous users where its listener is public.
+    let users = Users::new("thalweg-console", "Console", request.access.auth_config()?, false);
+    let user = users.find(credentials, request.host).await.map_err(|refusal| Failure::said(refusal.message))?;
+    let cluster = request.access.cluster()?;
+    let client = match user.client() {
+        Some(client) => client.clone(),
+        None => schema_registry::connect(cluster.clone(), "thalweg-console").await,
+    };
+    let catalog = Catalog::new(now_millis).with_schemas(Arc::new(Registered::new(cluster)));
+    match answer(catalog, client, &request.statement).await {
+        Err(Error::Refused(refused)) => Err(Failure::said(refused.in_text(&request.statement))),
+        outcome => Ok(outcome?),
+    }
+}
+
+async fn answer(catalog: Catalog, client: Client, statement: &str) -> Result<(), Error> {
+    let mut session = Session::new(client.clone(), catalog, PATIENCE);
+    let said = |sentence: &str| Error::Said(sentence.to_owned());
+    match session.execute(statement.trim()).await? {
+        Outcome::Answer(answer) => {
+            write(&json!({"topics": answer.topics()}))?;
+            let mut rows = Rows::new(&answer.columns)?;
+            match session.answer(&answer, &mut rows).await {
+                Err(_) if rows.count >= ROWS_MAX => Ok(()),
+                answered => answered,
+            }
+        }
+        Outcome::Row { columns, row } => {
+            let mut rows = Rows::new(&columns)?;
+            rows.push(&row)
+        }
+        Outcome::Table { columns, rows, .. } => table(&columns, rows),
+        Outcome::Topics => {
+            let topics = client::Admin::new(client).list_topics().await?;
+            let row = |topic: &client::TopicMetadata| vec![topic.name.clone(), topic.partitions.len().to_string()];
+            table(&["Topic", "Partitions"], topics.iter().map(row).collect())
+        }
+        Outcome::Queries => {
+            let queries = kept_queries(&client).await?.into_iter();
+            let row = |query: sql_server::KeptQuery| {
+                let state = if query.is_paused { "paused" } else { "at work" };
+                vec![query.id, state.to_owned(), query.topic, query.application, query.statement]
+            };
+            table(&["Query", "State", "Writes", "Group", "Statement"], queries.map(row).collect())
+        }
+        Outcome::Done(text) if text.is_empty() => Err(said("there is nothing to answer")),
+        Outcome::Done(text) => table(&["Answer"], vec![vec![text]]),
+        Outcome::Declared(_)
+        | Outcome::ExplainQuery(_)
+        | Outcome::Steer { .. }
+        | Outcome::Persistent(_)
+        | Outcome::Insert(_)
+        | Outcome::Expect(_)
+        | Outcome::DeleteTopic(_)
+        | Outcome::Print { .. } => {
+            Err(said("the console answers SELECT, SHOW and DESCRIBE; `thalweg sql` runs all statements"))
+        }
+    }
+}
+
+fn write(line: &Json) -> Result<(), Error> {
+    output::json(line).map_err(|_| Error::Gone)
+}
+
+fn table(columns: &[&str], rows: Vec<Vec<String>>) -> Result<(), Error> {
+    write(&json!({"columns": columns}))?;
+    rows.iter().try_for_each(|row| write(&json!({"row": row})))
+}
+
+/// Writes result rows, with each value as text.
+struct Rows {
+    types: Vec<Type>,
+    count: usize,
+}
+
+impl Rows {
+    fn new(columns: &[(String, Type)]) -> Result<Rows, Error> {
+        let (names, types): (Vec<String>, Vec<Type>) = columns.iter().cloned().unzip();
+        write(&json!({"columns": names})).map(|()| Rows { types, count: 0 })
+    }
+}
+
+impl Sink for Rows {
+    fn push(&mut self, row: &[Value]) -> Result<(), Error> {
+        if self.count >= ROWS_MAX {
+            return Err(Error::Gone);
+        }
+        self.count += 1;
+        let texts: Vec<String> =
+            row.iter().zip(&self.types).map(|(value, of)| sql_planner::to_text(value, of)).collect();
+        write(&json!({"row": texts}))
+    }
+
+    async fn flush(&mut self) -> Result<(), Error> {
+        Ok(())
+    }
+
+    fn count(&self) -> usize {
+        self.count
+    }
+}

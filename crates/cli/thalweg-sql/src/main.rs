@@ -1,0 +1,48 @@
+//! The `thalweg-sql` executable: everything that runs SQL or a streams application.
+//!
+//! It is separate from `thalweg` so that the broker neither links nor waits for its dependencies. `thalweg sql`,
+//! `thalweg sql-server`, `thalweg server --sql` and the console all start it.
+
+mod console;
+mod server;
+mod shell;
+mod surge;
+
+use clap::{Parser, Subcommand};
+use cli_common::options::LogOptions;
+use cli_common::runtime::{client_command, exit_code};
+use cli_common::sql::{ServerArgs, ShellArgs};
+use std::process::ExitCode;
+
+/// The SQL shell and server of Thalweg. You can also run them as `thalweg sql` and `thalweg sql-server`.
+#[derive(Parser)]
+#[command(name = "thalweg-sql", version, max_term_width = 100)]
+struct Args {
+    #[command(subcommand)]
+    command: Command,
+}
+
+#[derive(Subcommand)]
+enum Command {
+    Sql(ShellArgs),
+    SqlServer(ServerArgs),
+    /// Run the SQL server as the child of a node
+    #[command(hide = true)]
+    Supervised(LogOptions),
+    /// Run one statement for the console
+    #[command(hide = true)]
+    ConsoleStatement,
+    /// Run the application of `thalweg demo --surge`
+    #[command(hide = true)]
+    SurgeDemo(surge::SurgeArgs),
+}
+
+fn main() -> ExitCode {
+    exit_code(match Args::parse().command {
+        Command::Sql(args) => client_command(args.connection.verbose, shell::run(args)),
+        Command::SqlServer(args) => server::run_standalone(&args),
+        Command::Supervised(log) => server::run_supervised(&log),
+        Command::ConsoleStatement => client_command(0, console::run()),
+        Command::SurgeDemo(args) => client_command(0, surge::run(&args)),
+    })
+}

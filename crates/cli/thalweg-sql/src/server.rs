@@ -1,0 +1,127 @@
+//! The SQL server: an engine with its HTTP and Postgres listeners.
+
+use auth::{Accounts, BearerToken, ScramCredential, ScramHash, Secret};
+use authorizer::{Action, Operation, Principal, Resource};
+use cli_common::options::LogOptions;
+use cli_common::output::Failure;
+use cli_common::private::make_private_files;
+use cli_common::runtime::{announce, serve};
+use cli_common::sql::ServerArgs;
+use http_server::{Listener, ListenerOptions, Service};
+use network::TlsServer;
+use schema_registry::AuthConfig;
+use sql_server::{Authorizer, Engine, User, postgres_limits};
+use std::path::Path;
+use std::sync::Arc;
+use supervisor::{AnonymousAccess, Child, ClusterAccess, NodeApi, NodeLink, Port};
+use telemetry::LogLevels;
+
+/// Runs as the child of a node, which decides on ACLs and knows the users.
+pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
+    log.init(LogLevels::default());
+    let mut child = Child::attach()?;
+    let access = child.launch.access.clone();
+    let node = Arc::new(Node { link: Arc::clone(&child.node), salt_seed: child.launch.salt_seed.clone() });
+    let state_dir = child.launch.settings.get("thalweg.sql.state.dir");
+    let state_dir = state_dir.ok_or_else(|| Failure::said("the node has not named a state directory"))?;
+    let authorizer = access.acts_for_users.then(|| Arc::clone(&node) as Arc<dyn Authorizer>);
+    let engine = Engine::start(access.cluster()?, Path::new(state_dir), authorizer)?;
+    let mut services = Vec::new();
+    if let Some(listener) = child.take_listener(Port::Sql, child.limits())? {
+        services.push(start_http(&engine, listener, child.auth_config()?)?);
+    }
+    if let Some(listener) = child.take_listener(Port::Postgres, postgres_limits(&child.limits()))? {
+        let accounts = (access.anonymous != AnonymousAccess::Trusted).then_some(node as _);
+        services.push(start_postgres(&engine, listener, accounts, access.tls_server()?)?);
+    }
+    serve(&services, || Ok(child.node.report_ready()))
+}
+
+/// Runs beside any Kafka cluster. Kafka's protocol cannot check one user's ACLs on another's connection, so this server
+/// has no logins: whoever reaches its ports acts as its Kafka user.
+pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
+    args.log.init(LogLevels::default());
+    make_private_files();
+    let access = args.connection.service_access(&args.http)?;
+    let access = ClusterAccess { anonymous: AnonymousAccess::Trusted, logins: None, ..access };
+    let options = args.http.listener_options(&access)?;
+    let listener = Listener::open(&args.listen, &options)?;
+    let engine = Engine::start(access.cluster()?, &args.state_dir, None)?;
+    let mut services = vec![start_http(&engine, listener, access.auth_config()?)?];
+    if let Some(address) = &args.postgres {
+        let (tls, limits) = (options.tls.clone(), postgres_limits(&options.limits));
+        let listener = Listener::open(address, &ListenerOptions { tls: None, limits, ..options })?;
+        tracing::info!(address = %listener.address(), "Postgres");
+        services.push(start_postgres(&engine, listener, None, tls)?);
+    }
+    serve(&services, || announce(services[0].url()))
+}
+
+fn start_http(engine: &Engine, listener: Listener, auth_config: AuthConfig) -> Result<Service, Failure> {
+    let entry = engine.entry();
+    Service::start("sql", listener, |listener| sql_server::serve(listener, entry, auth_config)).map_err(Failure::said)
+}
+
+fn start_postgres(
+    engine: &Engine,
+    listener: Listener,
+    accounts: Option<Arc<dyn Accounts + Send + Sync>>,
+    tls: Option<Arc<TlsServer>>,
+) -> Result<Service, Failure> {
+    let entry = engine.entry();
+    let serve = async move |listener| {
+        let client = schema_registry::connect(entry.cluster().clone(), "thalweg-postgres").await;
+        sql_server::answer_postgres(listener, entry.session(client), accounts, tls).await
+    };
+    Service::start("postgres", listener, serve).map_err(Failure::said)
+}
+
+/// The ACLs and SCRAM users of the parent node.
+struct Node {
+    link: Arc<NodeLink>,
+    salt_seed: String,
+}
+
+impl Node {
+    fn check(&self, api: Option<&str>, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
+        let action = |principal| Action { principal, host: user.host, operation, resource };
+        Principal::parse(&user.principal).is_some_and(|principal| self.link.authorize(api, &action(principal)))
+    }
+}
+
+impl Authorizer for Node {
+    fn allows(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
+        self.check(None, user, operation, resource)
+    }
+
+    fn authorize(&self, user: &User, operation: Operation, resource: Resource<'_>) -> bool {
+        self.check(Some("Sql"), user, operation, resource)
+    }
+}
+
+/// The Postgres protocol has SCRAM only.
+impl Accounts for Node {
+    fn is_password(&self, _: &str, _: &Secret) -> bool {
+        false
+    }
+
+    fn scram(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+        self.link.scram_credential(hash, user)
+    }
+
+    fn delegation_token(&self, _: ScramHash, _: &str) -> Option<(String, ScramCredential, i64)> {
+        None
+    }
+
+    fn bearer(&self, _: &str) -> Result<BearerToken, String> {
+        Err("the Postgres port accepts only passwords".to_owned())
+    }
+
+    fn nonce(&self) -> String {
+        network::random_text()
+    }
+
+    fn secret(&self) -> &[u8] {
+        self.salt_seed.as_bytes()
+    }
+}

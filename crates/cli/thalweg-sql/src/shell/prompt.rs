@@ -1,0 +1,221 @@
+//! The prompt: statements over several lines, with a history and completion.
+
+use cli_common::output::Failure;
+use rustyline::completion::Completer;
+use rustyline::error::ReadlineError;
+use rustyline::highlight::Highlighter;
+use rustyline::hint::Hinter;
+use rustyline::history::FileHistory;
+use rustyline::validate::{ValidationContext, ValidationResult, Validator};
+use rustyline::{CompletionType, Config, Context, Editor, Helper};
+use sql_planner::{Catalog, Outcome};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+/// The words of the language that begin or divide statements.
+const KEYWORDS: &[&str] = &[
+    "ADVANCE BY",
+    "ALL",
+    "ALTER",
+    "AND",
+    "AS",
+    "BEGIN",
+    "BETWEEN",
+    "CASE",
+    "CAST",
+    "CHANGES",
+    "COLUMN",
+    "CREATE",
+    "DELETE TOPIC",
+    "DESCRIBE",
+    "DISTINCT",
+    "DROP",
+    "ELSE",
+    "EMIT",
+    "END",
+    "EXPLAIN",
+    "FINAL",
+    "FROM",
+    "FULL",
+    "GRACE PERIOD",
+    "GROUP BY",
+    "HAVING",
+    "HOPPING",
+    "IF EXISTS",
+    "IF NOT EXISTS",
+    "IN",
+    "INNER",
+    "INSERT INTO",
+    "IS",
+    "JOIN",
+    "KEY",
+    "LEFT",
+    "LIKE",
+    "LIMIT",
+    "NOT",
+    "NULL",
+    "ON",
+    "OR",
+    "ORDER BY",
+    "PARTITION BY",
+    "PAUSE",
+    "PRIMARY KEY",
+    "PRINT",
+    "QUERIES",
+    "REPLACE",
+    "RESUME",
+    "RIGHT",
+    "SELECT",
+    "SESSION",
+    "SET",
+    "SHOW",
+    "SIZE",
+    "STREAM",
+    "STREAMS",
+    "TABLE",
+    "TABLES",
+    "TERMINATE",
+    "THEN",
+    "TOPICS",
+    "TUMBLING",
+    "UNION ALL",
+    "UNSET",
+    "VALUES",
+    "WHEN",
+    "WHERE",
+    "WINDOW",
+    "WITH",
+    "WITHIN",
+];
+/// The file of the history, in the user's home.
+const HISTORY: &str = ".thalweg_sql_history";
+
+pub(super) struct Prompt {
+    editor: Editor<Words, FileHistory>,
+    /// `None` for a user without a home.
+    history: Option<PathBuf>,
+}
+
+/// The input of a user.
+pub(super) enum Typed {
+    Text(String),
+    /// He has given up what he had begun.
+    Nothing,
+    /// He has said farewell.
+    End,
+}
+
+impl Prompt {
+    pub(super) fn new() -> Result<Prompt, Failure> {
+        let config = Config::builder().completion_type(CompletionType::List).history_ignore_space(true).build();
+        let mut editor = Editor::with_config(config).map_err(failed)?;
+        let history = std::env::home_dir().map(|home| home.join(HISTORY));
+        if let Some(history) = history.as_ref().filter(|history| history.exists()) {
+            editor.load_history(history).map_err(failed)?;
+        }
+        Ok(Prompt { editor, history })
+    }
+
+    /// Reads statements up to a semicolon. Names are completed by what `catalog` has.
+    pub(super) fn read(&mut self, catalog: &Catalog) -> Result<Typed, Failure> {
+        self.editor.set_helper(Some(Words::of(catalog)));
+        let text = match self.editor.readline("sql> ") {
+            Ok(text) => text,
+            Err(ReadlineError::Interrupted) => return Ok(Typed::Nothing),
+            Err(ReadlineError::Eof) => return Ok(Typed::End),
+            Err(error) => return Err(failed(error)),
+        };
+        if !text.trim().is_empty() {
+            self.editor.add_history_entry(text.trim_end()).map_err(failed)?;
+            if let Some(history) = &self.history {
+                // Kept at once: a terminal may be closed at any time.
+                self.editor.append_history(history).map_err(failed)?;
+            }
+        }
+        Ok(Typed::Text(text))
+    }
+}
+
+fn failed(error: ReadlineError) -> Failure {
+    Failure::said(format!("the prompt cannot go on: {error}"))
+}
+
+/// The words that may be completed.
+#[derive(Default)]
+struct Words(BTreeSet<String>);
+
+impl Words {
+    fn of(catalog: &Catalog) -> Words {
+        let mut words: BTreeSet<String> = KEYWORDS.iter().map(|word| (*word).to_owned()).collect();
+        for source in catalog.sources() {
+            words.insert(source.name.clone());
+            words.extend(source.fields().map(|(name, ..)| name.to_owned()));
+        }
+        if let Ok(Outcome::Table { rows, .. }) = catalog.clone().execute("SHOW FUNCTIONS") {
+            words.extend(rows.into_iter().filter_map(|row| row.into_iter().next()));
+        }
+        Words(words)
+    }
+
+    /// Where the word before the cursor begins, and what it may become, in the case in which it was begun.
+    fn completions(&self, text: &str) -> (usize, Vec<String>) {
+        let start = text.rfind(|c: char| !c.is_alphanumeric() && c != '_').map_or(0, |at| at + 1);
+        // The character that is found may have more than one byte.
+        let start = (start..=text.len()).find(|at| text.is_char_boundary(*at)).unwrap_or(text.len());
+        let begun = &text[start..];
+        if begun.is_empty() {
+            return (start, Vec::new());
+        }
+        let (upper, is_small) = (begun.to_uppercase(), begun.chars().any(char::is_lowercase));
+        let known = self.0.iter().filter(|word| word.to_uppercase().starts_with(&upper));
+        (start, known.map(|word| if is_small { word.to_lowercase() } else { word.clone() }).collect())
+    }
+}
+
+impl Helper for Words {}
+
+impl Highlighter for Words {}
+
+impl Hinter for Words {
+    type Hint = String;
+}
+
+impl Completer for Words {
+    type Candidate = String;
+
+    fn complete(&self, line: &str, pos: usize, _: &Context<'_>) -> rustyline::Result<(usize, Vec<String>)> {
+        Ok(self.completions(&line[..pos]))
+    }
+}
+
+impl Validator for Words {
+    fn validate(&self, context: &mut ValidationContext<'_>) -> rustyline::Result<ValidationResult> {
+        let text = context.input().trim_end();
+        let is_whole = text.is_empty() || text.ends_with(';');
+        Ok(if is_whole { ValidationResult::Valid(None) } else { ValidationResult::Incomplete })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::Words;
+    use sql_planner::Catalog;
+
+    #[test]
+    fn names_functions_and_keywords_are_completed_in_the_case_that_was_begun() {
+        let mut catalog = Catalog::new(|| 0);
+        let rides = "CREATE STREAM rides (city STRING, km INT) WITH (KAFKA_TOPIC = 'rides', VALUE_FORMAT = 'JSON')";
+        catalog.execute(rides).expect("a stream");
+        let words = Words::of(&catalog);
+        for (text, start, wanted) in [
+            ("SEL", 0, vec!["SELECT"]),
+            ("select ci", 7, vec!["city"]),
+            ("SELECT UCAS", 7, vec!["UCASE"]),
+            ("select km from rid", 15, vec!["rides"]),
+            ("SELECT '\u{e4}' AS a, KM", 18, vec!["KM"]),
+            ("SELECT ", 7, vec![]),
+        ] {
+            assert_eq!(words.completions(text), (start, wanted.into_iter().map(str::to_owned).collect()), "{text}");
+        }
+    }
+}

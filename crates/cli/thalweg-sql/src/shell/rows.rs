@@ -1,0 +1,107 @@
+//! Rows of an answer: a table for people, which grows as they come, or an object in each line.
+
+use cli_common::options::Format;
+use cli_common::output::{Failure, plain};
+use sql_planner::{Type, Value};
+use sql_server::{Error, Sink};
+use std::io::{self, Write};
+
+/// So many rows decide how wide the columns are.
+const MEASURED: usize = 1000;
+
+pub(super) struct Rows<'a> {
+    columns: &'a [(String, Type)],
+    format: Format,
+    /// Cells that wait to be measured.
+    waiting: Vec<Vec<String>>,
+    widths: Option<Vec<usize>>,
+    out: String,
+    count: usize,
+}
+
+impl<'a> Rows<'a> {
+    pub(super) fn new(columns: &'a [(String, Type)], format: Format) -> Rows<'a> {
+        Rows { columns, format, waiting: Vec::new(), widths: None, out: String::new(), count: 0 }
+    }
+
+    fn line(&mut self, cells: &[String]) {
+        let widths = self.widths.as_deref().unwrap_or_default();
+        let mut line = String::new();
+        for (cell, width) in cells.iter().zip(widths) {
+            line.push_str(cell);
+            line.extend(std::iter::repeat_n(' ', width.saturating_sub(cell.chars().count()) + 2));
+        }
+        self.out.push_str(line.trim_end());
+        self.out.push('\n');
+    }
+
+    pub(super) fn end(&mut self) -> Result<(), Failure> {
+        if self.count == 0 {
+            cli_common::output::none(self.format, "there are no rows");
+        }
+        Ok(self.show()?)
+    }
+
+    /// Writes what has come.
+    fn show(&mut self) -> io::Result<()> {
+        if self.widths.is_none() && !self.waiting.is_empty() {
+            let heads: Vec<String> = self.columns.iter().map(|(name, _)| name.clone()).collect();
+            let rows = std::mem::take(&mut self.waiting);
+            let width = |at: usize| rows.iter().chain([&heads]).map(|row| row[at].chars().count()).max();
+            self.widths = Some((0..heads.len()).map(|at| width(at).unwrap_or(0)).collect());
+            self.line(&heads);
+            rows.iter().for_each(|row| self.line(row));
+        }
+        let mut out = io::stdout().lock();
+        out.write_all(self.out.as_bytes())?;
+        self.out.clear();
+        out.flush()
+    }
+}
+
+impl Sink for Rows<'_> {
+    fn push(&mut self, row: &[Value]) -> Result<(), Error> {
+        self.count += 1;
+        let cells = self.columns.iter().zip(row);
+        if self.format == Format::Json {
+            let fields: Vec<String> = cells
+                .map(|((name, of), value)| {
+                    format!("{}:{}", serde_json::Value::from(name.as_str()), sql_planner::to_json(value, of))
+                })
+                .collect();
+            self.out.push_str(&format!("{{{}}}\n", fields.join(",")));
+        } else {
+            let cells: Vec<String> =
+                cells.map(|((_, of), value)| plain(&sql_planner::to_text(value, of)).into_owned()).collect();
+            match self.widths {
+                Some(_) => self.line(&cells),
+                None => self.waiting.push(cells),
+            }
+        }
+        if self.waiting.len() >= MEASURED || self.out.len() > 64 * 1024 {
+            self.show().map_err(not_shown)
+        } else {
+            Ok(())
+        }
+    }
+
+    async fn flush(&mut self) -> Result<(), Error> {
+        self.show().map_err(not_shown)
+    }
+
+    fn count(&self) -> usize {
+        self.count
+    }
+}
+
+fn not_shown(error: io::Error) -> Error {
+    match error.kind() {
+        io::ErrorKind::BrokenPipe => Error::Gone,
+        _ => Error::Said(format!("cannot write the output: {error}")),
+    }
+}
+
+/// Converts the error of a query that writes to [`Rows`].
+pub(super) fn failure(error: Error) -> Failure {
+    if matches!(error, Error::Gone) { Failure::ReaderGone } else { error.into() }
+}

@@ -1,0 +1,223 @@
+//! Surge pricing, live: a made-up city writes ride requests and drivers' locations, the application of `examples/surge`
+//! makes prices of them, and a table on the terminal follows.
+
+use cli_common::output::{Failure, grouped, line};
+use cli_common::time::now_millis;
+use client::{
+    Admin, Client, ClientOptions, Consumer, ConsumerOptions, Isolation, NewTopic, PartitionRecords, Producer,
+    ProducerOptions, Start, ToSend,
+};
+use schema_registry::Cluster;
+use sql_server::Engine;
+use std::collections::{BTreeMap, BTreeSet};
+use std::io::{self, IsTerminal};
+use std::ops::ControlFlow;
+use std::path::{Path, PathBuf};
+use streams::dsl::Datum;
+use streams::{App, Json, Options};
+use surge::{City, Event, Price};
+use tokio::time::{Duration, Instant};
+
+const TOPICS: [&str; 3] = ["ride-requests", "driver-locations", "prices"];
+const PARTITIONS: i32 = 4;
+const DRIVERS: usize = 2_000;
+/// The city writes so many events, and so often.
+const EVENTS: usize = 10;
+const PAUSE: Duration = Duration::from_millis(50);
+/// Events of a demo that ends by itself. Their times lie within one minute, so that each ride is in the last counts.
+const EVENTS_ONCE: usize = 20_000;
+const SHOWN: usize = 12;
+const REFRESH: Duration = Duration::from_millis(500);
+
+#[derive(clap::Args)]
+pub(crate) struct SurgeArgs {
+    bootstrap: String,
+    state_dir: PathBuf,
+    /// Compute the prices with SQL instead of the streams library
+    #[arg(long)]
+    sql: bool,
+    /// Stop when every ride has been counted once
+    #[arg(long)]
+    once: bool,
+}
+
+/// Runs until `thalweg demo` exits, or with `--once` until every ride has been counted.
+pub(crate) async fn run(args: &SurgeArgs) -> Result<(), Failure> {
+    supervisor::exit_with_parent().map_err(Failure::said)?;
+    let (bootstrap, state_dir, in_sql, once) = (&*args.bootstrap, &*args.state_dir, args.sql, args.once);
+    let client = Client::connect(bootstrap, ClientOptions::default()).await?;
+    for name in TOPICS {
+        let topic = NewTopic { name: name.to_owned(), partitions: Some(PARTITIONS), ..NewTopic::default() };
+        Admin::new(client.clone()).create_topic(&topic, false).await?;
+    }
+    let mut outcome = Ok(());
+    let show = async {
+        outcome = match once {
+            true => check_once(&client).await,
+            false => tokio::try_join!(feed(&client), follow(&client)).map(drop),
+        };
+    };
+    if in_sql {
+        let engine = run_queries(bootstrap, state_dir, &client).await?;
+        show.await;
+        drop(engine);
+        return outcome;
+    }
+    let options = Options { state_dir: state_dir.to_owned(), ..Options::at(bootstrap) };
+    let app = App::new("surge", surge::surge, options).map_err(Failure::said)?;
+    app.run_until(show).await.map_err(Failure::said)?;
+    outcome
+}
+
+/// Begins the queries that make the prices, and shows them.
+async fn run_queries(bootstrap: &str, folder: &Path, client: &Client) -> Result<Engine, Failure> {
+    line(surge::SQL)?;
+    let engine = Engine::start(Cluster { bootstrap: bootstrap.to_owned(), security: None }, folder, None)?;
+    let session = engine.entry().session(client.clone());
+    for (_, statement) in sql_planner::statements(surge::SQL) {
+        session.change(statement).await?;
+    }
+    Ok(engine)
+}
+
+async fn write(producer: &Producer, event: Event, timestamp_ms: i64) -> Result<(), Failure> {
+    let mut value = Vec::new();
+    let (topic, key) = match event {
+        Event::Ride(key, ride) => {
+            Json(ride).encode(&mut value);
+            (TOPICS[0], key)
+        }
+        Event::Driver(key, driver) => {
+            Json(driver).encode(&mut value);
+            (TOPICS[1], key)
+        }
+    };
+    let record = ToSend { key: Some(key.as_bytes()), value: Some(&value), timestamp_ms, ..ToSend::default() };
+    producer.send(topic, &record).await?;
+    Ok(())
+}
+
+/// Writes the events of the city as they happen.
+async fn feed(client: &Client) -> Result<(), Failure> {
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
+    let mut city = City::new(now_millis().unsigned_abs(), DRIVERS);
+    let mut ticks = tokio::time::interval(PAUSE);
+    loop {
+        ticks.tick().await;
+        for _ in 0..EVENTS {
+            write(&producer, city.next_event(), now_millis()).await?;
+        }
+    }
+}
+
+/// Writes events, and waits until each ride stands once in the prices.
+async fn check_once(client: &Client) -> Result<(), Failure> {
+    let producer = Producer::new(client.clone(), ProducerOptions::default()).await?;
+    let (mut city, mut rides) = (City::new(1, DRIVERS), 0);
+    // Where rides begin, and where each driver is who is free at the end.
+    let (mut cells, mut free) = (BTreeSet::new(), BTreeMap::new());
+    let minute = now_millis() / 60_000 * 60_000;
+    for number in 0..EVENTS_ONCE {
+        let event = city.next_event();
+        match &event {
+            Event::Ride(_, ride) => {
+                rides += 1;
+                cells.insert(surge::cell(ride.lat, ride.lon));
+            }
+            Event::Driver(name, driver) => {
+                free.insert(name.clone(), driver.free.then(|| surge::cell(driver.lat, driver.lon)));
+            }
+        }
+        write(&producer, event, minute + (number * 60_000 / EVENTS_ONCE) as i64).await?;
+    }
+    producer.flush().await?;
+    let (mut prices, begun) = (Prices::read(client).await?, Instant::now());
+    let drivers = free.values().flatten().filter(|cell| cells.contains(*cell)).count() as i64;
+    while prices.sums() != (rides, drivers) {
+        prices.poll().await?;
+    }
+    for row in prices.rows() {
+        line(row)?;
+    }
+    let (rides, millis) = (grouped(rides.unsigned_abs()), begun.elapsed().as_millis());
+    line(format_args!("\n{rides} rides, each counted once, {millis} ms after the last one"))
+}
+
+/// Shows the prices as they change.
+async fn follow(client: &Client) -> Result<(), Failure> {
+    let mut prices = Prices::read(client).await?;
+    let (mut ticks, mut shown) = (tokio::time::interval(REFRESH), 0);
+    let is_terminal = io::stdout().is_terminal();
+    loop {
+        tokio::select! {
+            polled = prices.poll() => polled?,
+            _ = ticks.tick() => {
+                let mut rows = prices.rows();
+                if shown > 0 && is_terminal {
+                    // Back to the first row, and clears what is below.
+                    rows[0].insert_str(0, &format!("\x1b[{shown}A\x1b[J"));
+                }
+                shown = rows.len();
+                rows.into_iter().try_for_each(line)?;
+            }
+        }
+    }
+}
+
+/// The table that the application writes.
+struct Prices {
+    consumer: Consumer,
+    cells: BTreeMap<String, Price>,
+}
+
+impl Prices {
+    async fn read(client: &Client) -> Result<Prices, Failure> {
+        let options = ConsumerOptions { isolation: Isolation::ReadCommitted, ..ConsumerOptions::default() };
+        let mut consumer = Consumer::new(client.clone(), options);
+        for partition in 0..PARTITIONS {
+            consumer.assign(TOPICS[2], partition, Start::Earliest).await?;
+        }
+        Ok(Prices { consumer, cells: BTreeMap::new() })
+    }
+
+    async fn poll(&mut self) -> Result<(), Failure> {
+        for records in self.consumer.poll().await? {
+            self.take(&records)?;
+        }
+        Ok(())
+    }
+
+    fn take(&mut self, records: &PartitionRecords) -> Result<(), Failure> {
+        let mut outcome = Ok(());
+        records.for_each(&mut |record| {
+            let cell = String::from_utf8_lossy(record.key.unwrap_or_default()).into_owned();
+            match record.value.map(Json::<Price>::decode).transpose() {
+                Ok(Some(price)) => drop(self.cells.insert(cell, price.0)),
+                Ok(None) => drop(self.cells.remove(&cell)),
+                Err(error) => outcome = Err(Failure::said(error)),
+            }
+            ControlFlow::Continue(())
+        })?;
+        outcome
+    }
+
+    /// All rides, and the free drivers where there are any.
+    fn sums(&self) -> (i64, i64) {
+        let add = |(rides, drivers), price: &Price| (rides + price.requests, drivers + price.drivers);
+        self.cells.values().fold((0, 0), add)
+    }
+
+    /// The dearest cells.
+    fn rows(&self) -> Vec<String> {
+        let mut cells: Vec<(&String, &Price)> = self.cells.iter().collect();
+        cells.sort_by(|(_, one), (_, other)| {
+            other.surge.total_cmp(&one.surge).then_with(|| other.requests.cmp(&one.requests))
+        });
+        let heading = format!("{:<14}{:>10}{:>14}{:>8}", "cell", "requests", "free drivers", "price");
+        let row = |(cell, price): (&String, &Price)| {
+            let bar = "#".repeat((price.surge * 4.0) as usize);
+            format!("{cell:<14}{:>10}{:>14}{:>7}x  {bar}", price.requests, price.drivers, price.surge)
+        };
+        std::iter::once(heading).chain(cells.into_iter().take(SHOWN).map(row)).collect()
+    }
+}

@@ -1,0 +1,33 @@
+//! The subjects and schema IDs that the broker checks records against (`confluent.value.schema.validation`).
+//!
+//! The broker only compares IDs. It never parses a schema or a record's payload.
+
+use schema_registry::{Cluster, Follower};
+use server::{Judge, RecordSchemas};
+use std::fmt;
+use std::pin::Pin;
+
+pub(super) struct RegisteredSchemas(Follower);
+
+impl RegisteredSchemas {
+    /// Does not read `_schemas` until a topic asks for validation.
+    pub(super) fn new(cluster: Cluster) -> RegisteredSchemas {
+        RegisteredSchemas(Follower::new(cluster))
+    }
+}
+
+impl fmt::Debug for RegisteredSchemas {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str("RegisteredSchemas")
+    }
+}
+
+impl RecordSchemas for RegisteredSchemas {
+    fn judge(&self, topic: &str, parts: (bool, bool)) -> Judge {
+        self.0.judge(topic, parts)
+    }
+
+    fn catch_up(&self) -> Pin<Box<dyn Future<Output = Result<(), String>>>> {
+        Box::pin(self.0.catch_up())
+    }
+}

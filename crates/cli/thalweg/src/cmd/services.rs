@@ -1,0 +1,153 @@
+//! The HTTP services: `thalweg schema-registry`, `rest-proxy` and `console` beside any Kafka cluster, and all three
+//! together as the child of a node.
+
+mod console_settings;
+mod console_sql;
+
+use clap::Args;
+use cli_common::examples;
+use cli_common::options::{Connection, HttpOptions, LogOptions};
+use cli_common::output::Failure;
+use cli_common::runtime::{announce, serve};
+use config::Properties;
+pub(crate) use console_settings::{ConsoleOptions, console_settings};
+use console_sql::SqlProcesses;
+use http_server::{Listener, Service};
+use schema_registry::AuthConfig;
+use std::sync::Arc;
+use supervisor::{Child, ClusterAccess, Port};
+use telemetry::LogLevels;
+
+#[derive(Args)]
+#[command(after_help = examples!("thalweg schema-registry --bootstrap-server 127.0.0.1:9092 --listen 127.0.0.1:8081"))]
+pub(crate) struct SchemaRegistry {
+    /// The address to listen on, with https:// for TLS; port 0 picks a free port
+    #[arg(long, short, value_name = "HOST:PORT", default_value = "127.0.0.1:8081")]
+    listen: String,
+    #[command(flatten)]
+    standalone: Standalone,
+}
+
+#[derive(Args)]
+#[command(after_help = examples!("thalweg rest-proxy --bootstrap-server 127.0.0.1:9092 --listen 127.0.0.1:8082"))]
+pub(crate) struct RestProxy {
+    /// The address to listen on, with https:// for TLS; port 0 picks a free port
+    #[arg(long, short, value_name = "HOST:PORT", default_value = "127.0.0.1:8082")]
+    listen: String,
+    #[command(flatten)]
+    standalone: Standalone,
+}
+
+#[derive(Args)]
+#[command(after_help = examples!(
+    "thalweg console --bootstrap-server 127.0.0.1:9092 --listen 127.0.0.1:8080",
+    "thalweg console --console-read-only --console-hide 'customers:value.email'",
+))]
+pub(crate) struct Console {
+    /// The address to listen on, with https:// for TLS; port 0 picks a free port
+    #[arg(long, short, value_name = "HOST:PORT", default_value = "127.0.0.1:8080")]
+    listen: String,
+    #[command(flatten)]
+    options: ConsoleOptions,
+    #[command(flatten)]
+    standalone: Standalone,
+}
+
+#[derive(Args)]
+struct Standalone {
+    #[command(flatten)]
+    http: HttpOptions,
+    #[command(flatten)]
+    connection: Connection,
+    #[command(flatten)]
+    log: LogOptions,
+}
+
+impl Standalone {
+    fn open(&self, address: &str, settings: Properties) -> Result<(Services, Listener), Failure> {
+        self.log.init(LogLevels::default());
+        let access = self.connection.service_access(&self.http)?;
+        let listener = self.http.listen(address, &access)?;
+        Ok((Services { auth_config: access.auth_config()?, access, settings }, listener))
+    }
+}
+
+impl SchemaRegistry {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        let (services, listener) = self.standalone.open(&self.listen, Properties::default())?;
+        let address = listener.address();
+        serve(&[services.schema_registry(listener)?], || announce(address))
+    }
+}
+
+impl RestProxy {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        let (services, listener) = self.standalone.open(&self.listen, Properties::default())?;
+        let url = listener.to_string();
+        serve(&[services.rest_proxy(listener)?], || announce(url))
+    }
+}
+
+impl Console {
+    pub(crate) fn run(&self) -> Result<(), Failure> {
+        let mut settings = Properties::default();
+        self.options.apply(&mut settings)?;
+        let (services, listener) = self.standalone.open(&self.listen, settings)?;
+        let url = listener.to_string();
+        serve(&[services.console(listener)?], || announce(url))
+    }
+}
+
+/// Serves the ports that the parent node has opened.
+pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
+    log.init(LogLevels::default());
+    let mut child = Child::attach()?;
+    let mut settings = Properties::default();
+    child.launch.settings.iter().for_each(|(name, value)| settings.set(name, value));
+    let services = Services { access: child.launch.access.clone(), auth_config: child.auth_config()?, settings };
+    let mut take = |port| child.take_listener(port, child.limits());
+    let running = [
+        take(Port::SchemaRegistry)?.map(|listener| services.schema_registry(listener)),
+        take(Port::RestProxy)?.map(|listener| services.rest_proxy(listener)),
+        take(Port::Console)?.map(|listener| services.console(listener)),
+    ];
+    let running: Vec<Service> = running.into_iter().flatten().collect::<Result<_, _>>()?;
+    serve(&running, || Ok(child.node.report_ready()))
+}
+
+/// Starts services, each on its own thread.
+struct Services {
+    access: ClusterAccess,
+    auth_config: AuthConfig,
+    /// The `thalweg.*` configs of the services.
+    settings: Properties,
+}
+
+impl Services {
+    fn schema_registry(&self, listener: Listener) -> Result<Service, Failure> {
+        let (cluster, auth_config) = (self.access.cluster()?, self.auth_config.clone());
+        let serve = |listener| schema_registry::serve(listener, cluster, auth_config);
+        Service::start("schema-registry", listener, serve).map_err(Failure::said)
+    }
+
+    fn rest_proxy(&self, listener: Listener) -> Result<Service, Failure> {
+        let (cluster, auth_config) = (self.access.cluster()?, self.auth_config.clone());
+        let serve = |listener| rest_proxy::serve(listener, cluster, auth_config);
+        Service::start("rest-proxy", listener, serve).map_err(Failure::said)
+    }
+
+    fn console(&self, listener: Listener) -> Result<Service, Failure> {
+        let (cluster, auth_config) = (self.access.cluster()?, self.auth_config.clone());
+        let sql = cli_common::sql::executable().ok().map(|program| SqlProcesses::new(program, self.access.clone()));
+        let settings = console_settings(&|name| self.settings.get(name), &self.access)?;
+        let settings = console::Settings { sql: sql.map(|sql| Arc::new(sql) as _), ..settings };
+        let serve = |listener| {
+            // A record search can keep a core busy for minutes. On Linux, this affects only the calling thread.
+            if let Err(error) = rustix::process::nice(5) {
+                tracing::debug!(%error, "failed to lower the console's priority");
+            }
+            console::serve(listener, cluster, auth_config, settings)
+        };
+        Service::start("console", listener, serve).map_err(Failure::said)
+    }
+}

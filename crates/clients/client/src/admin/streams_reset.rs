@@ -1,0 +1,67 @@
+//! Resets a streams application by deleting its group and its internal topics, as `kafka-streams-application-reset` does.
+
+use super::Admin;
+use crate::error::Error;
+use std::time::Duration;
+use tokio::time::Instant;
+use types::ErrorCode;
+
+/// How long to wait for a group without members to become empty (`group.initial.rebalance.delay.ms`, 3 s by default).
+const EMPTY_TIMEOUT: Duration = Duration::from_secs(10);
+const RETRY_BACKOFF: Duration = Duration::from_millis(200);
+
+/// The suffix of the topic over which instances of a Thalweg streams application query each other's stores.
+pub const STORE_QUERIES_SUFFIX: &str = "-store-questions";
+
+/// The suffixes of an application's internal topics, here and in Kafka Streams.
+const SUFFIXES: [&str; 5] = [
+    "-changelog",
+    "-repartition",
+    "-subscription-registration-topic",
+    "-subscription-response-topic",
+    STORE_QUERIES_SUFFIX,
+];
+
+impl Admin {
+    /// Returns the internal topics of a streams application.
+    ///
+    /// # Errors
+    /// Fails if no broker responds.
+    pub async fn streams_internal_topics(&self, application: &str) -> Result<Vec<String>, Error> {
+        let topics = self.list_topics().await?.into_iter().map(|topic| topic.name);
+        let is_internal = |name: &String| {
+            let rest = name.strip_prefix(application).and_then(|rest| rest.strip_prefix('-'));
+            rest.is_some_and(|rest| SUFFIXES.iter().any(|suffix| rest.ends_with(suffix)))
+        };
+        Ok(topics.filter(is_internal).collect())
+    }
+
+    /// Deletes the committed offsets and the internal topics of a streams application. At its next start it reads its
+    /// input from the beginning and discards its local state.
+    ///
+    /// # Errors
+    /// Returns NON_EMPTY_GROUP, and deletes nothing, while an instance is running.
+    pub async fn reset_streams_application(&self, application: &str) -> Result<(), Error> {
+        let started = Instant::now();
+        while let Err(error) = self.delete_group(application).await {
+            match error.code() {
+                Some(ErrorCode::GroupIdNotFound) => break,
+                // A new group keeps waiting for more members after its only member has left.
+                Some(ErrorCode::NonEmptyGroup)
+                    if started.elapsed() < EMPTY_TIMEOUT
+                        && self
+                            .describe_group(application, false)
+                            .await
+                            .is_ok_and(|group| group.members.is_empty()) =>
+                {
+                    tokio::time::sleep(RETRY_BACKOFF).await;
+                }
+                _ => return Err(error),
+            }
+        }
+        for topic in self.streams_internal_topics(application).await? {
+            self.delete_topic(&topic).await?;
+        }
+        Ok(())
+    }
+}

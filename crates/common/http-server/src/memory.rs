@@ -1,0 +1,128 @@
+//! The memory budget for request and response bodies, shared by all listeners of a process.
+//!
+//! One client can use at most a quarter of the budget, so that it cannot starve the others.
+
+use crate::response::Rejected;
+use parking_lot::Mutex;
+use std::collections::HashMap;
+use std::net::IpAddr;
+use std::sync::Arc;
+
+/// The estimated size of one value in a parsed JSON tree, in bytes.
+const JSON_VALUE_BYTES: usize = 100;
+
+/// The client that memory is charged to.
+#[derive(Clone, Debug, PartialEq, Eq, Hash)]
+pub(crate) enum Owner {
+    User(Arc<str>),
+    Address(IpAddr),
+}
+
+/// Limits the memory that request and response bodies use.
+#[derive(Debug)]
+pub struct MemoryBudget {
+    total_bytes: usize,
+    usage: Mutex<Usage>,
+}
+
+#[derive(Debug, Default)]
+struct Usage {
+    total: usize,
+    by_owner: HashMap<Owner, usize>,
+}
+
+impl MemoryBudget {
+    /// Creates a budget of `total_bytes`.
+    #[must_use]
+    pub fn new(total_bytes: usize) -> Arc<MemoryBudget> {
+        Arc::new(MemoryBudget { total_bytes, usage: Mutex::default() })
+    }
+
+    /// Returns the bytes that are reserved now.
+    #[must_use]
+    pub fn used_bytes(&self) -> usize {
+        self.usage.lock().total
+    }
+
+    /// Checks that `owner` can reserve `bytes` more.
+    fn check(&self, usage: &Usage, owner: &Owner, bytes: usize) -> Result<(), Rejected> {
+        let share = self.total_bytes / 4;
+        if usage.by_owner.get(owner).copied().unwrap_or(0) + bytes > share {
+            let message = format!(
+                "your requests and unread responses already use your share of the server's memory ({} MiB); retry later",
+                share >> 20
+            );
+            return Err(Rejected::new(429, message));
+        }
+        if usage.total + bytes > self.total_bytes {
+            return Err(Rejected::new(503, "the server has no memory left for requests; retry later"));
+        }
+        Ok(())
+    }
+}
+
+/// Memory that is charged to one client until this is dropped.
+pub(crate) struct Reservation {
+    budget: Arc<MemoryBudget>,
+    owner: Owner,
+    bytes: usize,
+}
+
+impl Reservation {
+    pub(crate) fn new(budget: Arc<MemoryBudget>, owner: Owner) -> Reservation {
+        Reservation { budget, owner, bytes: 0 }
+    }
+
+    /// Reserves memory for part of a request body, and for the JSON tree that a handler may parse it into.
+    pub(crate) fn grow_for(&mut self, chunk: &[u8]) -> Result<(), Rejected> {
+        let (bytes, share) = (parsed_size(chunk), self.budget.total_bytes / 4);
+        if self.bytes + bytes > share {
+            let message = format!("the request needs more than {} MiB to parse; send fewer values", share >> 20);
+            return Err(Rejected::new(413, message));
+        }
+        let mut usage = self.budget.usage.lock();
+        self.budget.check(&usage, &self.owner, bytes)?;
+        usage.charge(&self.owner, self.bytes, self.bytes + bytes);
+        self.bytes += bytes;
+        Ok(())
+    }
+
+    /// Fails if the owner's unread responses have used up its share.
+    pub(crate) fn check_share(&self) -> Result<(), Rejected> {
+        let usage = self.budget.usage.lock();
+        if usage.by_owner.contains_key(&self.owner) { self.budget.check(&usage, &self.owner, 0) } else { Ok(()) }
+    }
+
+    /// Sets the reservation to `bytes`, even beyond the budget: the memory is already in use.
+    pub(crate) fn set(&mut self, bytes: usize) {
+        if bytes != self.bytes {
+            self.budget.usage.lock().charge(&self.owner, self.bytes, bytes);
+            self.bytes = bytes;
+        }
+    }
+}
+
+impl Drop for Reservation {
+    fn drop(&mut self) {
+        self.set(0);
+    }
+}
+
+impl Usage {
+    /// Changes one reservation of `owner` from `before` to `after` bytes.
+    fn charge(&mut self, owner: &Owner, before: usize, after: usize) {
+        self.total = self.total + after - before;
+        let used = self.by_owner.entry(owner.clone()).or_default();
+        *used = *used + after - before;
+        if *used == 0 {
+            self.by_owner.remove(owner);
+        }
+    }
+}
+
+/// Estimates the memory of `text` and of its JSON tree. Separators inside strings count too, because schemas are JSON
+/// documents in strings.
+pub(crate) fn parsed_size(text: &[u8]) -> usize {
+    let values = text.iter().filter(|byte| matches!(byte, b',' | b':' | b'[' | b'{')).count();
+    2 * text.len() + values * JSON_VALUE_BYTES
+}

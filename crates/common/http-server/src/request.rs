@@ -1,0 +1,239 @@
+//! HTTP requests, and the limits on their bodies.
+
+use crate::connections::Connection;
+use crate::memory::{MemoryBudget, Owner, Reservation, parsed_size};
+use crate::response::{Rejected, Response};
+use auth::{Credentials, Secret};
+use base64::Engine;
+use base64::prelude::BASE64_STANDARD;
+use bytes::Bytes;
+use http_body_util::BodyExt;
+use hyper::body::{Body as _, Incoming};
+use hyper::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, COOKIE, HOST, HeaderMap, ORIGIN};
+use std::cell::RefCell;
+use std::net::IpAddr;
+use std::rc::Rc;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::time::Instant;
+
+/// The maximum body size before a client has authenticated. A login form fits.
+const ANONYMOUS_BODY_BYTES_MAX: usize = 16 << 10;
+/// The maximum body size after that.
+const BODY_BYTES_MAX: usize = 16 << 20;
+/// How far a body may fall below [`BODY_BYTES_PER_SECOND_MIN`].
+pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
+const BODY_BYTES_PER_SECOND_MIN: u32 = 4096;
+/// How long a streamed body may pause between chunks.
+const STREAM_TIMEOUT: Duration = Duration::from_secs(600);
+
+/// A request whose body has not been read yet.
+pub struct Request {
+    /// The method, in upper case.
+    pub method: String,
+    /// The path, still percent-encoded.
+    pub path: String,
+    /// The part after `?`.
+    pub query: String,
+    /// The client's IP address.
+    pub from: IpAddr,
+    /// Whether the connection uses TLS.
+    pub is_secure: bool,
+    pub(crate) headers: HeaderMap,
+    body: Incoming,
+    connection: Connection,
+    is_authenticated: bool,
+    budget: Arc<MemoryBudget>,
+    /// The memory of the body. The server uses it for the response afterward.
+    pub(crate) memory: Rc<RefCell<Reservation>>,
+}
+
+impl Request {
+    pub(crate) fn new(
+        request: hyper::Request<Incoming>,
+        connection: Connection,
+        budget: Arc<MemoryBudget>,
+        is_secure: bool,
+    ) -> Request {
+        let (head, body) = request.into_parts();
+        let from = connection.address();
+        Request {
+            method: head.method.as_str().to_owned(),
+            path: head.uri.path().to_owned(),
+            query: head.uri.query().unwrap_or_default().to_owned(),
+            from,
+            is_secure,
+            headers: head.headers,
+            body,
+            connection,
+            is_authenticated: false,
+            memory: Rc::new(RefCell::new(Reservation::new(Arc::clone(&budget), Owner::Address(from)))),
+            budget,
+        }
+    }
+
+    /// `Content-Type`.
+    #[must_use]
+    pub fn content_type(&self) -> Option<&str> {
+        self.header(CONTENT_TYPE.as_str())
+    }
+
+    /// `Accept`.
+    #[must_use]
+    pub fn accept(&self) -> Option<&str> {
+        self.header(ACCEPT.as_str())
+    }
+
+    /// `Host`.
+    #[must_use]
+    pub fn host(&self) -> Option<&str> {
+        self.header(HOST.as_str())
+    }
+
+    /// The last event that a client has seen, when it follows a stream of them again.
+    #[must_use]
+    pub fn last_event(&self) -> Option<&str> {
+        self.header("last-event-id")
+    }
+
+    /// The credentials that the request shows. `None` where it has none: some clients send an empty name.
+    ///
+    /// # Errors
+    /// The answer to credentials of another kind, or none that can be read.
+    pub fn credentials(&self) -> Result<Option<Credentials>, Response> {
+        let Some(header) = self.headers.get(AUTHORIZATION) else { return Ok(None) };
+        match header.to_str().ok().and_then(read_credentials) {
+            Some(Credentials::Password { user, .. }) if user.is_empty() => Ok(None),
+            Some(credentials) => Ok(Some(credentials)),
+            None => Err(Response::text(
+                401,
+                "a name and a password are taken, as `Authorization: Basic ..`, or a token, as `Authorization: Bearer ..`",
+            )),
+        }
+    }
+
+    /// The start of this service's addresses as the client knows them; `listener` where it does not say.
+    #[must_use]
+    pub fn base(&self, listener: &str) -> String {
+        let scheme = if self.is_secure { "https" } else { "http" };
+        format!("{scheme}://{}", self.host().unwrap_or(listener))
+    }
+
+    /// A header by its name; `None` also when it is not plain text.
+    #[must_use]
+    pub fn header(&self, name: &str) -> Option<&str> {
+        self.headers.get(name)?.to_str().ok()
+    }
+
+    /// A cookie by its name (RFC 6265).
+    #[must_use]
+    pub fn cookie(&self, name: &str) -> Option<&str> {
+        let cookies = self.headers.get_all(COOKIE).into_iter().filter_map(|header| header.to_str().ok());
+        let mut pairs = cookies.flat_map(|header| header.split(';')).filter_map(|pair| pair.trim().split_once('='));
+        pairs.find(|(known, _)| *known == name).map(|(_, value)| value)
+    }
+
+    /// Raises the body limit from 16 KiB to 16 MiB, once the client may use the service. Memory is charged to `user`,
+    /// or to the client's address if it needs no login.
+    ///
+    /// # Errors
+    /// Returns 429 if the client has not read its earlier responses.
+    pub fn set_authenticated(&mut self, user: Option<Arc<str>>) -> Result<(), Rejected> {
+        self.is_authenticated = true;
+        if let Some(user) = user {
+            *self.memory.borrow_mut() = Reservation::new(Arc::clone(&self.budget), Owner::User(user));
+        }
+        self.memory.borrow().check_share()
+    }
+
+    /// Reads the whole body.
+    ///
+    /// # Errors
+    /// Fails if the body is too large, arrives too slowly, or does not fit the memory budget.
+    pub async fn body(&mut self) -> Result<Bytes, Rejected> {
+        if self.body.is_end_stream() {
+            return Ok(Bytes::new());
+        }
+        self.connection.set_paused(!self.is_authenticated);
+        let body = self.collect().await;
+        self.connection.set_paused(false);
+        body
+    }
+
+    async fn collect(&mut self) -> Result<Bytes, Rejected> {
+        let limit = if self.is_authenticated { BODY_BYTES_MAX } else { ANONYMOUS_BODY_BYTES_MAX };
+        let too_large = || Rejected::new(413, format!("the request body is larger than the limit of {limit} bytes"));
+        if self.body.size_hint().lower() > limit as u64 {
+            return Err(too_large());
+        }
+        let (mut body, mut deadline) = (Vec::new(), Instant::now() + BODY_TIMEOUT);
+        while let Some(chunk) = self.read_chunk(deadline).await? {
+            if body.len() + chunk.len() > limit {
+                return Err(too_large());
+            }
+            body.extend_from_slice(&chunk);
+            let earned = Duration::from_secs(chunk.len() as u64) / BODY_BYTES_PER_SECOND_MIN;
+            deadline = (deadline + earned).min(Instant::now() + BODY_TIMEOUT);
+        }
+        Ok(Bytes::from(body))
+    }
+
+    /// Returns the next chunk of a streamed body, or `None` at its end. Chunks count against the memory budget until
+    /// [`Request::release_chunks`].
+    ///
+    /// # Errors
+    /// Fails if the client sends nothing for ten minutes, or if the chunk does not fit the memory budget.
+    pub async fn chunk(&mut self) -> Result<Option<Bytes>, Rejected> {
+        self.read_chunk(Instant::now() + STREAM_TIMEOUT).await
+    }
+
+    /// Returns the memory of all chunks so far to the budget, except for the bytes that are still `buffered`.
+    pub fn release_chunks(&mut self, buffered: &[u8]) {
+        self.memory.borrow_mut().set(parsed_size(buffered));
+    }
+
+    async fn read_chunk(&mut self, deadline: Instant) -> Result<Option<Bytes>, Rejected> {
+        loop {
+            let frame = tokio::time::timeout_at(deadline, self.body.frame()).await;
+            let frame = frame.map_err(|_| Rejected::new(408, "the request body arrived too slowly"))?.transpose();
+            let frame = frame.map_err(|error| Rejected::new(400, format!("failed to read the body: {error}")))?;
+            match frame.map(hyper::body::Frame::into_data) {
+                None => return Ok(None),
+                Some(Ok(chunk)) => return self.memory.borrow_mut().grow_for(&chunk).map(|()| Some(chunk)),
+                Some(Err(_trailers)) => {}
+            }
+        }
+    }
+
+    /// Whether no page of another machine sent the request. A listener that others may use has names of its own, and a
+    /// page that came from there may use it too.
+    pub(crate) fn is_proper(&self, is_for_others: bool) -> bool {
+        let origin =
+            self.header(ORIGIN.as_str()).map(|origin| origin.split_once("://").map_or(origin, |(_, host)| host));
+        let is_own = |origin: &str| is_for_others && self.host() == Some(origin);
+        (is_for_others || self.host().is_none_or(names_this_machine))
+            && origin.is_none_or(|origin| names_this_machine(origin) || is_own(origin))
+    }
+}
+
+/// Reads `Authorization`: a name and a password (RFC 7617), or a token (RFC 6750).
+fn read_credentials(header: &str) -> Option<Credentials> {
+    let (scheme, rest) = header.split_once(' ')?;
+    let rest = rest.trim();
+    if scheme.eq_ignore_ascii_case("bearer") {
+        return (!rest.is_empty()).then(|| Credentials::Bearer(Secret::new(rest)));
+    }
+    let decoded = BASE64_STANDARD.decode(rest).ok().filter(|_| scheme.eq_ignore_ascii_case("basic"));
+    let text = String::from_utf8(decoded?).ok()?;
+    let (user, password) = text.split_once(':')?;
+    Some(Credentials::Password { user: user.to_owned(), password: Secret::new(password), is_token: false })
+}
+
+/// Whether a host, with or without a port, is this machine's loopback.
+pub(crate) fn names_this_machine(host: &str) -> bool {
+    let name = match host.strip_prefix('[') {
+        Some(rest) => rest.split(']').next().unwrap_or_default(),
+        None => host.rsplit_once(':').map_or(host, |(name, _)| name),
+    };
+    name.eq_ignore_ascii_case("localhost") || name.parse::<IpAddr>().is_ok_and(|address| address.is_loopback())
+}

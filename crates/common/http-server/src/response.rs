@@ -1,0 +1,98 @@
+//! HTTP responses.
+
+use crate::body::Body;
+use hyper::header::{
+    ACCESS_CONTROL_ALLOW_ORIGIN, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, VARY,
+    WWW_AUTHENTICATE,
+};
+
+/// The content type of server-sent events. Pages served from this machine may read them across origins.
+pub const EVENTS: &str = "text/event-stream";
+
+/// A request that exceeds a limit, or whose body could not be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Rejected {
+    /// The HTTP status: 400, 408, 413, 429 or 503.
+    pub status: u16,
+    /// What the limit is, and what the client can do.
+    pub message: String,
+}
+
+impl Rejected {
+    pub(crate) fn new(status: u16, message: impl Into<String>) -> Rejected {
+        Rejected { status, message: message.into() }
+    }
+}
+
+impl From<Rejected> for Response {
+    fn from(rejected: Rejected) -> Response {
+        Response::text(rejected.status, &rejected.message)
+    }
+}
+
+/// An HTTP response.
+pub struct Response {
+    /// The HTTP status.
+    pub status: u16,
+    /// `Content-Type`; none for an empty body.
+    pub content_type: Option<String>,
+    /// The body.
+    pub body: Body,
+}
+
+impl Response {
+    /// Creates a plain text response.
+    #[must_use]
+    pub fn text(status: u16, sentence: &str) -> Response {
+        Response { status, content_type: Some("text/plain".to_owned()), body: Body::from(format!("{sentence}\n")) }
+    }
+
+    fn into_hyper(self, origin: Option<HeaderValue>) -> hyper::Response<Body> {
+        let mut response = hyper::Response::new(self.body);
+        *response.status_mut() = hyper::StatusCode::from_u16(self.status).unwrap_or_default();
+        let headers = response.headers_mut();
+        if self.status == 401 {
+            headers.insert(WWW_AUTHENTICATE, HeaderValue::from_static("Basic realm=\"Kafka\""));
+        }
+        if matches!(self.status, 429 | 503) {
+            headers.insert(RETRY_AFTER, HeaderValue::from_static("1"));
+        }
+        if self.content_type.as_deref() == Some(EVENTS) {
+            headers.insert(CACHE_CONTROL, HeaderValue::from_static("no-cache"));
+            headers.insert(VARY, HeaderValue::from_static("origin"));
+            // A page of another port of this machine is another origin to a browser.
+            headers.extend(origin.map(|origin| (ACCESS_CONTROL_ALLOW_ORIGIN, origin)));
+        }
+        if let Some(value) = self.content_type.and_then(|value| HeaderValue::try_from(value).ok()) {
+            headers.insert(CONTENT_TYPE, value);
+        }
+        response
+    }
+}
+
+/// A response with additional headers, which replace the default ones.
+pub struct Answer {
+    /// Its status and body.
+    pub response: Response,
+    /// Names in small letters, and values. One whose value is no text of a header is left out.
+    pub headers: Vec<(&'static str, String)>,
+}
+
+impl From<Response> for Answer {
+    fn from(response: Response) -> Answer {
+        Answer { response, headers: Vec::new() }
+    }
+}
+
+impl Answer {
+    pub(crate) fn into_hyper(self, origin: Option<HeaderValue>) -> hyper::Response<Body> {
+        let mut response = self.response.into_hyper(origin);
+        for (name, value) in self.headers {
+            if let Ok(value) = HeaderValue::try_from(value) {
+                response.headers_mut().insert(HeaderName::from_static(name), value);
+            }
+        }
+        response
+    }
+}

@@ -1,0 +1,185 @@
+//! A client over a limit gets an error, and other clients are served.
+
+use crate::connections::{FIRST_REQUEST_TIMEOUT, IDLE_TIMEOUT, SPARE_CONNECTIONS, WRITE_TIMEOUT};
+use crate::request::BODY_TIMEOUT;
+use crate::{Body, Limits, Listener, ListenerOptions, MemoryBudget, Request, Response, serve};
+use std::net::SocketAddr;
+use std::sync::Arc;
+use std::time::Duration;
+use tokio::io::{AsyncReadExt, AsyncWriteExt};
+use tokio::net::{TcpSocket, TcpStream};
+use tokio::task::{LocalSet, spawn_local};
+
+const CONNECTIONS_PER_ADDRESS: usize = 4;
+const SHARE: usize = 1 << 20;
+
+/// Treats the query as the user's name. `/wait` never responds, and `/large` sends more than a socket buffers.
+async fn handle(mut request: Request) -> Response {
+    if !request.query.is_empty()
+        && let Err(rejected) = request.set_authenticated(Some(request.query.as_str().into()))
+    {
+        return rejected.into();
+    }
+    match (request.body().await, request.path.as_str()) {
+        (Err(rejected), _) => rejected.into(),
+        (_, "/wait") => std::future::pending().await,
+        (_, "/large") => Response { status: 200, content_type: None, body: Body::from("x".repeat(32 << 20)) },
+        (Ok(body), _) => Response::text(200, &body.len().to_string()),
+    }
+}
+
+struct Server {
+    address: SocketAddr,
+    memory: Arc<MemoryBudget>,
+}
+
+async fn with_server(test: impl AsyncFnOnce(Server)) {
+    let memory = MemoryBudget::new(4 * SHARE);
+    let limits = Limits { connections: 6, connections_per_address: CONNECTIONS_PER_ADDRESS, memory: memory.clone() };
+    let listener = Listener::open("127.0.0.1:0", &ListenerOptions { limits, ..ListenerOptions::default() }).unwrap();
+    let server = Server { address: listener.address(), memory };
+    let run = async {
+        spawn_local(serve(listener, handle));
+        test(server).await;
+    };
+    LocalSet::new().run_until(run).await;
+}
+
+impl Server {
+    /// Connects from 127.0.0.`host`.
+    async fn connect(&self, host: u8) -> TcpStream {
+        let socket = TcpSocket::new_v4().unwrap();
+        socket.bind(([127, 0, 0, host], 0).into()).unwrap();
+        socket.connect(self.address).await.unwrap()
+    }
+
+    /// Sends a request that announces `length` bytes and carries `body`.
+    async fn send(&self, host: u8, target: &str, length: usize, body: &[u8]) -> TcpStream {
+        let mut stream = self.connect(host).await;
+        let head = format!("POST {target} HTTP/1.1\r\nContent-Length: {length}\r\nConnection: close\r\n\r\n");
+        stream.write_all(&[head.as_bytes(), body].concat()).await.unwrap();
+        stream
+    }
+
+    async fn status(&self, host: u8, target: &str, body: &[u8]) -> u16 {
+        status(&mut self.send(host, target, body.len(), body).await).await
+    }
+
+    async fn wait_for_memory(&self, is_reached: impl Fn(usize) -> bool) {
+        while !is_reached(self.memory.used_bytes()) {
+            tokio::time::sleep(Duration::from_millis(1)).await;
+        }
+    }
+}
+
+async fn status(stream: &mut TcpStream) -> u16 {
+    let mut line = [0; 12];
+    stream.read_exact(&mut line).await.unwrap();
+    std::str::from_utf8(&line[9..]).unwrap().parse().unwrap()
+}
+
+async fn is_closed(stream: &mut TcpStream) -> bool {
+    matches!(stream.read(&mut [0]).await, Ok(0) | Err(_))
+}
+
+/// Moves the clock past `timeout` and the next check of deadlines.
+async fn let_pass(timeout: Duration) {
+    tokio::time::pause();
+    tokio::time::sleep(timeout + Duration::from_secs(3)).await;
+    tokio::time::resume();
+}
+
+#[tokio::test]
+async fn bodies_are_small_before_login() {
+    with_server(async |server| {
+        assert_eq!(server.status(1, "/", &[b'x'; 16 << 10]).await, 200);
+        // The client can finish sending, and then reads the error.
+        assert_eq!(server.status(1, "/", &vec![b'x'; 8 << 20]).await, 413);
+        assert_eq!(server.status(1, "/?alice", &vec![b'x'; 256 << 10]).await, 200);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_body_is_charged_for_its_parsed_size() {
+    with_server(async |server| assert_eq!(server.status(1, "/?alice", &[b','; 64 << 10]).await, 413)).await;
+}
+
+#[tokio::test]
+async fn one_user_cannot_take_the_memory_of_another() {
+    with_server(async |server| {
+        let body = vec![b'x'; SHARE / 3];
+        let held = server.send(1, "/wait?alice", body.len(), &body).await;
+        server.wait_for_memory(|used| used == 2 * body.len()).await;
+        assert_eq!(server.status(1, "/?alice", &body).await, 429);
+        assert_eq!(server.status(1, "/?bob", &body).await, 200);
+        drop(held);
+        server.wait_for_memory(|used| used == 0).await;
+        assert_eq!(server.status(1, "/?alice", &body).await, 200);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn idle_connections_do_not_close_the_port() {
+    with_server(async |server| {
+        let mut other = server.connect(2).await;
+        let mut idle = Vec::new();
+        for index in 0..3 * SPARE_CONNECTIONS {
+            // Clients that have not logged in count as idle while the server waits for their body.
+            idle.push(if index % 2 == 0 { server.connect(1).await } else { server.send(1, "/", 100, b"x").await });
+        }
+        assert_eq!(server.status(1, "/", b"").await, 200);
+        assert!(is_closed(&mut idle[0]).await);
+        other.write_all(b"GET / HTTP/1.1\r\n\r\n").await.unwrap();
+        assert_eq!(status(&mut other).await, 200);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn busy_connections_are_limited_by_address_and_in_total() {
+    with_server(async |server| {
+        let mut busy = Vec::new();
+        for (count, host) in (1..).zip([1, 1, 1, 1, 2, 2]) {
+            busy.push(server.send(host, "/wait?alice", 1, b"x").await);
+            server.wait_for_memory(|used| used == 2 * count).await;
+            if count == CONNECTIONS_PER_ADDRESS {
+                assert_eq!((server.status(1, "/", b"").await, server.status(3, "/", b"").await), (429, 200));
+            }
+        }
+        assert_eq!(server.status(3, "/", b"").await, 503);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn slow_requests_time_out() {
+    with_server(async |server| {
+        let mut silent = server.connect(1).await;
+        let mut kept_alive = server.connect(1).await;
+        kept_alive.write_all(b"HEAD / HTTP/1.1\r\n\r\n").await.unwrap();
+        assert_eq!(status(&mut kept_alive).await, 200);
+        let mut slow = server.send(1, "/?alice", 100, b"x").await;
+        server.wait_for_memory(|used| used > 0).await;
+        let_pass(FIRST_REQUEST_TIMEOUT.max(BODY_TIMEOUT)).await;
+        assert!(is_closed(&mut silent).await);
+        assert_eq!(status(&mut slow).await, 408);
+        let_pass(IDLE_TIMEOUT).await;
+        kept_alive.read_to_end(&mut Vec::new()).await.unwrap();
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn an_unread_response_is_charged_until_it_times_out() {
+    with_server(async |server| {
+        let mut unread = server.send(1, "/large?alice", 0, b"").await;
+        assert_eq!(status(&mut unread).await, 200);
+        assert_eq!((server.status(1, "/?alice", b"").await, server.status(1, "/?bob", b"").await), (429, 200));
+        // The first write after the kernel's buffers have grown may succeed, which restarts the timeout.
+        let_pass(WRITE_TIMEOUT + Duration::from_secs(10)).await;
+        assert_eq!(server.memory.used_bytes(), 0);
+    })
+    .await;
+}

@@ -1,0 +1,120 @@
+//! How a service reaches its cluster and authenticates its users, as data that can be sent to another process.
+
+use auth::Mechanism;
+use network::{ClientSecurity, TlsServer, TlsSettings, UserLogin};
+use schema_registry::{Anonymous, AuthConfig, Cluster, Logins};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::sync::Arc;
+
+/// A Kafka listener, and the client configuration for it.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Endpoint {
+    /// `HOST:PORT[,HOST:PORT]..`.
+    pub bootstrap: String,
+    /// `security.protocol`, `ssl.*` and `sasl.*`. May contain secrets.
+    pub properties: BTreeMap<String, String>,
+}
+
+/// What a request without credentials may do.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub enum AnonymousAccess {
+    /// Nothing.
+    Rejected,
+    /// What an unauthenticated client of the plaintext listener at this address may do.
+    Listener(String),
+    /// Everything that the service itself may do.
+    #[default]
+    Trusted,
+}
+
+/// The SASL listener that verifies users' credentials.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct LoginAccess {
+    /// The listener.
+    pub endpoint: Endpoint,
+    /// The names of its SASL mechanisms.
+    pub mechanisms: Vec<String>,
+}
+
+/// Everything that a service needs to know about its cluster.
+#[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct ClusterAccess {
+    /// The service's own connection.
+    pub service: Endpoint,
+    /// The permissions of requests without credentials.
+    pub anonymous: AnonymousAccess,
+    /// Where users log in, if they can.
+    pub logins: Option<LoginAccess>,
+    /// Whether the service connects as a node of a cluster with an authorizer, and so can act on behalf of users.
+    pub acts_for_users: bool,
+    /// The `ssl.*` configuration for `https://` listeners. May contain secrets.
+    pub tls: Option<BTreeMap<String, String>>,
+}
+
+/// An invalid security configuration.
+#[derive(Debug, thiserror::Error)]
+#[error("invalid security configuration: {0}")]
+pub struct AccessError(String);
+
+fn invalid(error: impl ToString) -> AccessError {
+    AccessError(error.to_string())
+}
+
+impl ClusterAccess {
+    /// Describes a cluster without TLS, authentication or ACLs.
+    #[must_use]
+    pub fn open(bootstrap: &str) -> ClusterAccess {
+        let service = Endpoint { bootstrap: bootstrap.to_owned(), ..Endpoint::default() };
+        ClusterAccess { service, ..ClusterAccess::default() }
+    }
+
+    /// Returns the service's own connection.
+    ///
+    /// # Errors
+    /// Fails if a setting is invalid or a key store cannot be read.
+    pub fn cluster(&self) -> Result<Cluster, AccessError> {
+        let security = ClientSecurity::read(&|name| self.service.properties.get(name).cloned()).map_err(invalid)?;
+        Ok(Cluster { bootstrap: self.service.bootstrap.clone(), security })
+    }
+
+    /// Returns how the service authenticates its users.
+    ///
+    /// # Errors
+    /// Fails if a setting is invalid or a key store cannot be read.
+    pub fn auth_config(&self) -> Result<AuthConfig, AccessError> {
+        let anonymous = match &self.anonymous {
+            AnonymousAccess::Rejected => Anonymous::Refused,
+            AnonymousAccess::Listener(address) => {
+                Anonymous::Client(Cluster { bootstrap: address.clone(), security: None })
+            }
+            AnonymousAccess::Trusted => Anonymous::Trusted,
+        };
+        let logins = self.logins.as_ref().map(LoginAccess::logins).transpose()?;
+        let node = self.acts_for_users.then(|| self.cluster()).transpose()?;
+        Ok(AuthConfig { anonymous, logins, node, audit: None })
+    }
+
+    /// Loads the certificate for `https://` listeners, if there is one.
+    ///
+    /// # Errors
+    /// Fails if a setting is invalid or a key store cannot be read.
+    pub fn tls_server(&self) -> Result<Option<Arc<TlsServer>>, AccessError> {
+        let load = |tls: &BTreeMap<String, String>| TlsServer::new(TlsSettings::read(&|name| tls.get(name).cloned())?);
+        self.tls.as_ref().map(load).transpose().map_err(invalid)
+    }
+}
+
+impl LoginAccess {
+    fn logins(&self) -> Result<Logins, AccessError> {
+        let properties = self.endpoint.properties.clone();
+        let claim = properties.get("sasl.oauthbearer.sub.claim.name").filter(|claim| !claim.is_empty());
+        let subject_claim = claim.map_or("sub", String::as_str).to_owned();
+        let lookup = Arc::new(move |name: &str| properties.get(name).cloned());
+        let mut ways = Vec::new();
+        for name in &self.mechanisms {
+            ways.push(UserLogin::new(Mechanism::parse(name).map_err(invalid)?, lookup.clone()));
+        }
+        Ok(Logins { bootstrap: self.endpoint.bootstrap.clone(), ways, subject_claim })
+    }
+}

@@ -1,0 +1,172 @@
+//! The child's side: receives its configuration and sockets, and calls the node.
+
+use crate::access::AccessError;
+use crate::limits::{exit_with_parent, limit_memory};
+use crate::protocol::{Call, Hello, Launch, NodeApi, OwnedAction, Port, StoredCredential, VERSION, send};
+use auth::{ScramCredential, ScramHash};
+use authorizer::{Action, Principal};
+use http_server::{Limits, Listener, MemoryBudget};
+use parking_lot::Mutex;
+use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
+use schema_registry::{AuthConfig, Decided};
+use serde::de::DeserializeOwned;
+use std::io::{self, BufRead, BufReader, IoSliceMut};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::sync::Arc;
+
+/// The reason why a process could not attach to its node.
+#[derive(Debug, thiserror::Error)]
+pub enum AttachError {
+    /// Standard input is not the node's socket, or the node has exited.
+    #[error("failed to reach the node, which must start this process: {0}")]
+    Link(#[from] io::Error),
+    /// The two executables are of different releases.
+    #[error("the node runs version {0} and this executable is version {VERSION}: restart the node")]
+    Version(String),
+    /// The certificate could not be loaded.
+    #[error(transparent)]
+    Access(#[from] AccessError),
+}
+
+/// A process that a [`crate::Supervisor`] has started.
+pub struct Child {
+    /// Its configuration.
+    pub launch: Launch,
+    /// Its connection to the node.
+    pub node: Arc<NodeLink>,
+    limits: Limits,
+    sockets: Vec<(Port, OwnedFd, bool)>,
+}
+
+impl Child {
+    /// Reads the configuration from the node, and from then on enforces the memory limit and exits with the node.
+    ///
+    /// # Errors
+    /// See [`AttachError`].
+    pub fn attach() -> Result<Child, AttachError> {
+        exit_with_parent()?;
+        let socket = UnixStream::from(io::stdin().as_fd().try_clone_to_owned()?);
+        let sockets = receive_sockets(&socket)?;
+        let mut socket = BufReader::new(socket);
+        let Hello { version, launch, ports } = receive(&mut socket)?;
+        if version != VERSION {
+            return Err(AttachError::Version(version));
+        }
+        limit_memory(launch.memory_bytes_max)?;
+        let limits = Limits {
+            connections_per_address: launch.connections_per_address,
+            memory: MemoryBudget::new(launch.memory_bytes_max / 2),
+            ..Limits::default()
+        };
+        let sockets = ports.iter().zip(sockets).map(|(spec, socket)| (spec.port, socket, spec.is_secure)).collect();
+        Ok(Child { launch, node: Arc::new(NodeLink(Mutex::new(socket))), limits, sockets })
+    }
+
+    /// Returns the limits of this process's HTTP listeners.
+    #[must_use]
+    pub fn limits(&self) -> Limits {
+        self.limits.clone()
+    }
+
+    /// Takes the listener for `port`, if the node has opened one.
+    ///
+    /// # Errors
+    /// Fails if the certificate cannot be loaded.
+    pub fn take_listener(&mut self, port: Port, limits: Limits) -> Result<Option<Listener>, AttachError> {
+        let Some(index) = self.sockets.iter().position(|(other, ..)| *other == port) else { return Ok(None) };
+        let (_, socket, is_secure) = self.sockets.swap_remove(index);
+        let tls = if is_secure { self.launch.access.tls_server()? } else { None };
+        Ok(Some(Listener::from_socket(socket.into(), tls, limits)?))
+    }
+
+    /// Returns how services authenticate their users. Their decisions go to the node's audit log.
+    ///
+    /// # Errors
+    /// Fails if a setting is invalid or a key store cannot be read.
+    pub fn auth_config(&self) -> Result<AuthConfig, AccessError> {
+        let mut config = self.launch.access.auth_config()?;
+        if self.launch.is_audited {
+            let node = Arc::clone(&self.node);
+            config.audit = Some(Arc::new(move |decided: &Decided<'_>| {
+                let Decided { api, principal, from: host, operation, resource, is_allowed } = *decided;
+                let principal = Principal::parse(principal).unwrap_or(Principal { kind: "User", name: principal });
+                node.audit(api, &Action { principal, host, operation, resource }, is_allowed);
+            }));
+        }
+        Ok(config)
+    }
+}
+
+/// A child's connection to its node. Calls block the calling thread for one round trip over a Unix socket.
+pub struct NodeLink(Mutex<BufReader<UnixStream>>);
+
+impl NodeLink {
+    /// Reports that this process serves its ports.
+    pub fn report_ready(&self) {
+        self.call(&Call::Ready)
+    }
+
+    /// Calls the node. Exits the process if the node has gone, because no decision is safe without it.
+    fn call<T: DeserializeOwned>(&self, call: &Call) -> T {
+        let mut socket = self.0.lock();
+        send(socket.get_ref(), call).and_then(|()| receive(&mut socket)).unwrap_or_else(|error| {
+            tracing::error!(%error, "lost the connection to the node; exiting");
+            telemetry::flush_logs();
+            std::process::exit(1)
+        })
+    }
+}
+
+impl NodeApi for NodeLink {
+    fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool {
+        is_valid_name(action.resource.name)
+            && self.call(&Call::Authorize { api: api.map(str::to_owned), action: OwnedAction::new(action) })
+    }
+
+    fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool) {
+        let name = action.resource.name;
+        let resource =
+            authorizer::Resource { name: &name[..name.floor_char_boundary(NAME_BYTES_MAX)], ..action.resource };
+        self.call(&Call::Audit {
+            api: api.to_owned(),
+            action: OwnedAction::new(&Action { resource, ..*action }),
+            is_allowed,
+        })
+    }
+
+    fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+        let call = Call::ScramCredential { is_sha512: hash == ScramHash::Sha512, user: user.to_owned() };
+        let stored = is_valid_name(user).then(|| self.call::<Option<StoredCredential>>(&call))??;
+        let StoredCredential { salt, stored_key, server_key, iterations } = stored;
+        Some(ScramCredential { salt, stored_key, server_key, iterations })
+    }
+}
+
+/// The longest string in Kafka's protocol. Users choose names, and a longer one must not exceed the size of a call.
+const NAME_BYTES_MAX: usize = i16::MAX as usize;
+
+fn is_valid_name(name: &str) -> bool {
+    name.len() <= NAME_BYTES_MAX
+}
+
+fn receive<T: DeserializeOwned>(socket: &mut BufReader<UnixStream>) -> io::Result<T> {
+    let mut line = String::new();
+    socket.read_line(&mut line)?;
+    // A parse error could quote a secret, so only its category is reported.
+    serde_json::from_str(&line).map_err(|error| io::Error::other(format!("invalid message ({:?})", error.classify())))
+}
+
+fn receive_sockets(socket: &UnixStream) -> io::Result<Vec<OwnedFd>> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(8))];
+    let mut control = RecvAncillaryBuffer::new(&mut space);
+    recvmsg(socket, &mut [IoSliceMut::new(&mut [0])], &mut control, RecvFlags::CMSG_CLOEXEC)?;
+    let mut sockets = Vec::new();
+    for message in control.drain() {
+        if let RecvAncillaryMessage::ScmRights(received) = message {
+            sockets.extend(received);
+        }
+    }
+    Ok(sockets)
+}

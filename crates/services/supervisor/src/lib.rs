@@ -1,0 +1,26 @@
+//! Runs services in child processes of a node, so that nothing a user defines can crash the broker.
+//!
+//! ```text
+//! node                                          child
+//!   binds the service's ports
+//!   Supervisor::start ── sockets, Launch ──►    Child::attach
+//!                     ◄── Call::Ready ──────    starts its services
+//!   NodeApi           ◄── Call::Authorize ..    NodeLink
+//!   restarts it with back-off when it exits     exits when it exceeds its memory limit, or when the node does
+//! ```
+//!
+//! The two processes exchange JSON lines over a Unix socket, which is the child's standard input. Secrets therefore
+//! never appear in arguments or in the environment. The node owns the listening sockets, so connections that arrive
+//! during a restart wait instead of being refused. For everything else, a service is an ordinary Kafka client.
+
+mod access;
+mod child;
+mod limits;
+mod protocol;
+mod supervisor;
+
+pub use access::{AccessError, AnonymousAccess, ClusterAccess, Endpoint, LoginAccess};
+pub use child::{AttachError, Child, NodeLink};
+pub use limits::{exit_with_parent, limit_memory};
+pub use protocol::{Launch, NodeApi, Port};
+pub use supervisor::{ProcessSpec, Supervisor};

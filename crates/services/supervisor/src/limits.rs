@@ -1,0 +1,54 @@
+//! Limits that a child process puts on itself.
+
+use rustix::process::{Signal, set_parent_process_death_signal};
+use std::io;
+use std::time::Duration;
+
+/// The exit status of a process that has exceeded its memory limit.
+pub(crate) const OUT_OF_MEMORY_STATUS: i32 = 3;
+/// How often memory is checked. A process can overshoot its limit by what it touches in this time.
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
+
+/// Makes the kernel kill this process when the thread that spawned it ends, even by `kill -9`.
+///
+/// # Errors
+/// Fails if a sandbox forbids prctl(2).
+pub fn exit_with_parent() -> io::Result<()> {
+    Ok(set_parent_process_death_signal(Some(Signal::KILL))?)
+}
+
+/// Exits this process when its anonymous memory exceeds `bytes_max`, and makes it the kernel's first choice when the
+/// machine or the container runs out of memory.
+///
+/// A thread polls the resident size. `RLIMIT_AS` and `RLIMIT_DATA` would count address space that the allocator only
+/// reserves, and a cgroup needs privileges.
+///
+/// # Errors
+/// Fails if `/proc` is not mounted or the thread cannot be spawned.
+#[expect(clippy::disallowed_methods, reason = "the thread has no runtime, so that no busy task can delay it")]
+pub fn limit_memory(bytes_max: usize) -> io::Result<()> {
+    if let Err(error) = std::fs::write("/proc/self/oom_score_adj", "1000") {
+        tracing::debug!(%error, "failed to raise the OOM score");
+    }
+    anonymous_bytes("self")?;
+    let watch = move || {
+        loop {
+            // Reading fails while the process has no free file descriptor.
+            if let Some(bytes) = anonymous_bytes("self").ok().filter(|bytes| *bytes > bytes_max) {
+                tracing::error!(bytes, limit = bytes_max, "memory limit exceeded; exiting");
+                telemetry::flush_logs();
+                std::process::exit(OUT_OF_MEMORY_STATUS);
+            }
+            std::thread::sleep(CHECK_INTERVAL);
+        }
+    };
+    std::thread::Builder::new().name("memory-limit".to_owned()).spawn(watch).map(drop)
+}
+
+/// Returns the resident memory of a process that no file backs. `process` is a PID or `self`.
+pub(crate) fn anonymous_bytes(process: impl std::fmt::Display) -> io::Result<usize> {
+    let statm = std::fs::read_to_string(format!("/proc/{process}/statm"))?;
+    let pages = |field| statm.split(' ').nth(field).and_then(|pages| pages.parse::<usize>().ok());
+    let (resident, shared) = pages(1).zip(pages(2)).ok_or(io::ErrorKind::InvalidData)?;
+    Ok(resident.saturating_sub(shared) * rustix::param::page_size())
+}

@@ -1,0 +1,128 @@
+//! The messages between a node and its child processes. Both sides must be of the same release.
+
+use crate::access::ClusterAccess;
+use auth::{ScramCredential, ScramHash};
+use authorizer::{Action, Operation, Principal, Resource, ResourceType};
+use serde::{Deserialize, Serialize};
+use std::collections::BTreeMap;
+use std::io::{self, Write};
+use std::net::IpAddr;
+
+/// The release of this executable.
+pub(crate) const VERSION: &str = env!("CARGO_PKG_VERSION");
+/// The maximum size of a call from a child.
+pub(crate) const CALL_BYTES_MAX: usize = 1 << 20;
+
+/// A port that a child serves.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub enum Port {
+    /// The schema registry's REST API.
+    SchemaRegistry,
+    /// The REST proxy.
+    RestProxy,
+    /// The web console.
+    Console,
+    /// ksqlDB's REST API.
+    Sql,
+    /// The PostgreSQL protocol.
+    Postgres,
+}
+
+/// The configuration of a child. The supervisor restarts the child when it changes.
+#[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Launch {
+    /// How the child reaches the cluster.
+    pub access: ClusterAccess,
+    /// The configs of its services, by their names in `server.properties`. May contain secrets.
+    pub settings: BTreeMap<String, String>,
+    /// The anonymous memory at which the child exits, in bytes.
+    pub memory_bytes_max: usize,
+    /// The maximum number of busy connections from one address to one port.
+    pub connections_per_address: usize,
+    /// Whether the node keeps an audit log.
+    pub is_audited: bool,
+    /// The seed of SCRAM salts for unknown users. It outlives a restart, which would otherwise reveal who exists.
+    pub salt_seed: String,
+}
+
+/// The first message to a child. The sockets of `ports` precede it, in the same order.
+#[derive(Serialize, Deserialize)]
+pub(crate) struct Hello {
+    pub(crate) version: String,
+    pub(crate) launch: Launch,
+    pub(crate) ports: Vec<PortSpec>,
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct PortSpec {
+    pub(crate) port: Port,
+    pub(crate) is_secure: bool,
+}
+
+/// The parts of a node that Kafka's protocol does not expose, and that its services need.
+pub trait NodeApi: Send + Sync {
+    /// Returns whether the ACLs allow `action`. With `api`, also records the decision in the audit log under that name.
+    fn authorize(&self, api: Option<&str>, action: &Action<'_>) -> bool;
+
+    /// Records a decision of the service `api` in the audit log.
+    fn audit(&self, api: &str, action: &Action<'_>, is_allowed: bool);
+
+    /// Returns a user's SCRAM credential, with which the Postgres port verifies a login.
+    fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential>;
+}
+
+/// A call from a child. Each gets one response.
+#[derive(Serialize, Deserialize)]
+pub(crate) enum Call {
+    /// The child serves its ports. The response is `null`.
+    Ready,
+    /// The response is a boolean.
+    Authorize { api: Option<String>, action: OwnedAction },
+    /// The response is `null`.
+    Audit { api: String, action: OwnedAction, is_allowed: bool },
+    /// The response is an optional [`StoredCredential`].
+    ScramCredential { is_sha512: bool, user: String },
+}
+
+#[derive(Serialize, Deserialize)]
+pub(crate) struct OwnedAction {
+    principal: String,
+    host: IpAddr,
+    operation: i8,
+    resource_type: i8,
+    resource_name: String,
+}
+
+impl OwnedAction {
+    pub(crate) fn new(action: &Action<'_>) -> OwnedAction {
+        OwnedAction {
+            principal: action.principal.to_string(),
+            host: action.host,
+            operation: action.operation.code(),
+            resource_type: action.resource.kind.code(),
+            resource_name: action.resource.name.to_owned(),
+        }
+    }
+
+    pub(crate) fn borrow(&self) -> Option<Action<'_>> {
+        let resource = Resource { kind: ResourceType::from_code(self.resource_type)?, name: &self.resource_name };
+        let (principal, operation) = (Principal::parse(&self.principal)?, Operation::from_code(self.operation)?);
+        Some(Action { principal, host: self.host, operation, resource })
+    }
+}
+
+/// The wire form of [`ScramCredential`].
+#[derive(Serialize, Deserialize)]
+pub(crate) struct StoredCredential {
+    pub(crate) salt: Vec<u8>,
+    pub(crate) stored_key: Vec<u8>,
+    pub(crate) server_key: Vec<u8>,
+    pub(crate) iterations: i32,
+}
+
+/// Writes one message as a JSON line.
+pub(crate) fn send(mut socket: impl Write, message: &impl Serialize) -> io::Result<()> {
+    let mut line = serde_json::to_vec(message)?;
+    line.push(b'\n');
+    socket.write_all(&line)
+}

@@ -1,0 +1,272 @@
+//! The node's side: one thread for each child process.
+//!
+//! | state | event | next state |
+//! |---|---|---|
+//! | starting | the child reports that it is ready | up |
+//! | starting, up | the child exits, or breaks the protocol and is killed | backing off |
+//! | starting, up | its [`Launch`] changes, so it gets SIGTERM | backing off |
+//! | backing off | the back-off ends | starting |
+//! | any | the [`Supervisor`] is dropped: SIGTERM, then SIGKILL after [`STOP_TIMEOUT`] | stopped |
+
+use crate::limits::{OUT_OF_MEMORY_STATUS, anonymous_bytes};
+use crate::protocol::{CALL_BYTES_MAX, Call, Hello, Launch, NodeApi, Port, PortSpec, StoredCredential, VERSION, send};
+use auth::ScramHash;
+use http_server::Listener;
+use parking_lot::{Condvar, Mutex};
+use rustix::net::{SendAncillaryBuffer, SendAncillaryMessage, SendFlags, sendmsg};
+use rustix::process::{Pid, Signal, kill_process};
+use std::ffi::OsString;
+use std::io::{self, BufRead, BufReader, IoSlice, Read};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::UnixStream;
+use std::os::unix::process::CommandExt;
+use std::path::PathBuf;
+use std::process::{Child, Command, Stdio};
+use std::sync::Arc;
+use std::thread::JoinHandle;
+use std::time::{Duration, Instant};
+use telemetry::ServiceStatus;
+
+/// The pause before the first restart. It doubles with each further failure.
+const BACKOFF_MIN: Duration = Duration::from_millis(100);
+/// The longest pause. A child that has run for this long starts again from [`BACKOFF_MIN`].
+const BACKOFF_MAX: Duration = Duration::from_secs(10);
+/// How long a child may take to stop. SQL queries commit in this time.
+const STOP_TIMEOUT: Duration = Duration::from_secs(10);
+/// How often the configuration is checked for changes.
+const POLL_INTERVAL: Duration = Duration::from_secs(1);
+
+/// A child process to run.
+pub struct ProcessSpec {
+    /// Its name in logs and metrics.
+    pub name: &'static str,
+    /// The executable, which must call [`crate::Child::attach`].
+    pub program: PathBuf,
+    /// Its arguments.
+    pub args: Vec<OsString>,
+    /// The ports that it serves.
+    pub listeners: Vec<(Port, Listener)>,
+    /// Returns its current configuration.
+    pub launch: Box<dyn Fn() -> Launch + Send>,
+    /// Handles its calls. `None` denies every authorization.
+    pub node: Option<Arc<dyn NodeApi>>,
+}
+
+/// Keeps a child process running until this is dropped.
+pub struct Supervisor {
+    shared: Arc<Shared>,
+    thread: Option<JoinHandle<()>>,
+}
+
+struct Shared {
+    name: &'static str,
+    state: Mutex<State>,
+    changed: Condvar,
+}
+
+#[derive(Default)]
+struct State {
+    /// The child until it is reaped, so that its PID cannot be reused while it may get a signal.
+    child: Option<Child>,
+    is_up: bool,
+    is_stopping: bool,
+    restarts: u64,
+    last_failure: Option<String>,
+}
+
+impl State {
+    fn signal(&self, signal: Signal) {
+        if let Some(Err(error)) = self.child.as_ref().map(|child| kill_process(Pid::from_child(child), signal)) {
+            tracing::warn!(%error, "failed to signal a service process");
+        }
+    }
+}
+
+impl Supervisor {
+    /// Starts the process in the background. A failure to start it counts as an exit, and is retried.
+    ///
+    /// # Errors
+    /// Fails if the supervising thread cannot be spawned.
+    pub fn start(spec: ProcessSpec) -> io::Result<Supervisor> {
+        let shared = Arc::new(Shared { name: spec.name, state: Mutex::default(), changed: Condvar::new() });
+        let own = Arc::clone(&shared);
+        let thread = std::thread::Builder::new().name("supervisor".to_owned()).spawn(move || own.supervise(&spec))?;
+        Ok(Supervisor { shared, thread: Some(thread) })
+    }
+
+    /// Returns a function that reports the current status of the process.
+    #[must_use]
+    pub fn status(&self) -> Box<dyn Fn() -> ServiceStatus + Send + Sync> {
+        let shared = Arc::clone(&self.shared);
+        Box::new(move || {
+            let state = shared.state.lock();
+            let pid = state.child.as_ref().map(Child::id);
+            ServiceStatus {
+                name: shared.name,
+                pid,
+                is_up: state.is_up,
+                restarts: state.restarts,
+                memory_bytes: pid.and_then(|pid| anonymous_bytes(pid).ok()).unwrap_or(0),
+                last_failure: state.last_failure.clone(),
+            }
+        })
+    }
+}
+
+impl Drop for Supervisor {
+    fn drop(&mut self) {
+        let Shared { name, state, changed } = &*self.shared;
+        let mut state = state.lock();
+        state.is_stopping = true;
+        state.signal(Signal::TERM);
+        changed.notify_all();
+        if changed.wait_while_for(&mut state, |state| state.child.is_some(), STOP_TIMEOUT).timed_out() {
+            tracing::warn!(service = name, "the service process did not stop in time; killing it");
+            state.signal(Signal::KILL);
+        }
+        drop(state);
+        if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
+            tracing::error!(service = name, "the supervisor panicked");
+        }
+    }
+}
+
+impl Shared {
+    #[expect(clippy::disallowed_methods, reason = "child processes run in real time, and never in the simulator")]
+    fn supervise(&self, spec: &ProcessSpec) {
+        let mut backoff = BACKOFF_MIN;
+        loop {
+            let started = Instant::now();
+            let served = self.run_child(spec);
+            let reason = self.reap(served);
+            if started.elapsed() >= BACKOFF_MAX {
+                backoff = BACKOFF_MIN;
+            }
+            let mut state = self.state.lock();
+            if state.is_stopping {
+                return;
+            }
+            state.last_failure = Some(reason.clone());
+            parking_lot::MutexGuard::unlocked(&mut state, || {
+                tracing::warn!(service = self.name, reason, ?backoff, "service process ended; restarting it");
+            });
+            self.changed.wait_while_for(&mut state, |state| !state.is_stopping, backoff);
+            state.restarts += 1;
+            backoff = BACKOFF_MAX.min(2 * backoff);
+        }
+    }
+
+    /// Spawns the child, and handles its calls until it closes the socket.
+    fn run_child(&self, spec: &ProcessSpec) -> io::Result<()> {
+        let (socket, childs_socket) = UnixStream::pair()?;
+        socket.set_read_timeout(Some(POLL_INTERVAL))?;
+        socket.set_write_timeout(Some(STOP_TIMEOUT))?;
+        let mut command = Command::new(&spec.program);
+        command.args(&spec.args).stdin(OwnedFd::from(childs_socket)).stdout(Stdio::null());
+        // Ctrl-C and systemd address the node, which stops its children before it stops serving them.
+        command.process_group(0).env_remove("NOTIFY_SOCKET");
+        {
+            let mut state = self.state.lock();
+            if state.is_stopping {
+                return Ok(());
+            }
+            state.child = Some(command.spawn()?);
+        }
+        // `command` holds the child's end of the socket, which would hide the child's exit.
+        drop(command);
+        let launch = (spec.launch)();
+        send_hello(&socket, launch.clone(), &spec.listeners)?;
+        self.handle_calls(&socket, spec, &launch)
+    }
+
+    #[expect(clippy::disallowed_methods, reason = "child processes run in real time, and never in the simulator")]
+    fn handle_calls(&self, socket: &UnixStream, spec: &ProcessSpec, launch: &Launch) -> io::Result<()> {
+        let (mut reader, mut line) = (BufReader::new(socket), Vec::new());
+        let (mut polled, mut stop_deadline) = (Instant::now(), None);
+        loop {
+            match reader.by_ref().take((CALL_BYTES_MAX - line.len()) as u64).read_until(b'\n', &mut line) {
+                Ok(_) if line.ends_with(b"\n") => {
+                    self.respond(socket, spec.node.as_deref(), serde_json::from_slice(&line)?)?;
+                    line.clear();
+                }
+                Ok(_) if line.len() == CALL_BYTES_MAX => return Err(io::Error::other("a call is too large")),
+                Ok(_) => return Ok(()),
+                Err(error) if error.kind() == io::ErrorKind::WouldBlock => {}
+                Err(error) => return Err(error),
+            }
+            if polled.elapsed() < POLL_INTERVAL {
+                continue;
+            }
+            polled = Instant::now();
+            match stop_deadline {
+                Some(deadline) if polled >= deadline => return Err(io::Error::other("it did not stop in time")),
+                None if (spec.launch)() != *launch => {
+                    tracing::info!(service = self.name, "security settings changed; restarting the service process");
+                    self.state.lock().signal(Signal::TERM);
+                    stop_deadline = Some(polled + STOP_TIMEOUT);
+                }
+                _ => {}
+            }
+        }
+    }
+
+    fn respond(&self, socket: &UnixStream, node: Option<&dyn NodeApi>, call: Call) -> io::Result<()> {
+        match call {
+            Call::Ready => {
+                self.state.lock().is_up = true;
+                send(socket, &())
+            }
+            Call::Authorize { api, action } => {
+                let asked = node.zip(action.borrow());
+                send(socket, &asked.is_some_and(|(node, action)| node.authorize(api.as_deref(), &action)))
+            }
+            Call::Audit { api, action, is_allowed } => {
+                if let Some((node, action)) = node.zip(action.borrow()) {
+                    node.audit(&api, &action, is_allowed);
+                }
+                send(socket, &())
+            }
+            Call::ScramCredential { is_sha512, user } => {
+                let hash = if is_sha512 { ScramHash::Sha512 } else { ScramHash::Sha256 };
+                let found = node.and_then(|node| node.scram_credential(hash, &user));
+                let stored = found.map(|auth::ScramCredential { salt, stored_key, server_key, iterations }| {
+                    StoredCredential { salt, stored_key, server_key, iterations }
+                });
+                send(socket, &stored)
+            }
+        }
+    }
+
+    /// Waits for the child to exit, and returns why it did. A child that has closed its socket is already exiting, and
+    /// SIGKILL no longer changes its status.
+    fn reap(&self, served: io::Result<()>) -> String {
+        let child = {
+            let mut state = self.state.lock();
+            state.signal(Signal::KILL);
+            state.is_up = false;
+            state.child.take()
+        };
+        let status = child.map(|mut child| child.wait());
+        self.changed.notify_all();
+        let is_disconnect = |kind| matches!(kind, io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset);
+        match (served, status) {
+            (Err(error), _) if !is_disconnect(error.kind()) => error.to_string(),
+            (_, Some(Ok(status))) if status.code() == Some(OUT_OF_MEMORY_STATUS) => "memory limit exceeded".to_owned(),
+            (_, Some(Ok(status))) => status.to_string(),
+            (_, Some(Err(error))) => error.to_string(),
+            (_, None) => "not started".to_owned(),
+        }
+    }
+}
+
+fn send_hello(socket: &UnixStream, launch: Launch, listeners: &[(Port, Listener)]) -> io::Result<()> {
+    let sockets: Vec<_> = listeners.iter().map(|(_, listener)| listener.as_fd()).collect();
+    let message = SendAncillaryMessage::ScmRights(&sockets);
+    let mut space = vec![MaybeUninit::uninit(); message.size()];
+    let mut control = SendAncillaryBuffer::new(&mut space);
+    control.push(message);
+    sendmsg(socket, &[IoSlice::new(&[0])], &mut control, SendFlags::NOSIGNAL)?;
+    let ports = listeners.iter().map(|(port, listener)| PortSpec { port: *port, is_secure: listener.is_secure() });
+    send(socket, &Hello { version: VERSION.to_owned(), launch, ports: ports.collect() })
+}
