@@ -1,7 +1,7 @@
 //! The APIs, a folder for each subject and a file for each API: it takes what it needs of the node and a decoded
 //! request, and gives a reply.
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
 use network::Reply;
@@ -31,7 +31,7 @@ where
 {
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
-        let outcome = broker.ask_controller(&caller, timeout_ms, caller.version(), &request).await;
+        let outcome = crate::api::forwarding::ask_controller(&broker.context, &caller, timeout_ms, caller.version(), &request).await;
         caller.later(&outcome.unwrap_or_else(|refusal| request.refused(caller.version(), &refusal)))
     }))
 }
@@ -53,7 +53,7 @@ where
     Reply::Later(Box::pin(async move {
         let mut response = R::Response::default();
         if is_left {
-            let outcome = broker.ask_controller(&caller, timeout_ms, caller.version(), &request).await;
+            let outcome = crate::api::forwarding::ask_controller(&broker.context, &caller, timeout_ms, caller.version(), &request).await;
             response = outcome.unwrap_or_else(|refusal| request.refused(caller.version(), &refusal));
         }
         finish(&caller, &mut response);
@@ -61,25 +61,27 @@ where
     }))
 }
 
-pub(crate) mod cluster;
-pub(crate) mod configs;
+pub mod cluster;
+pub mod configs;
 mod dispatch;
 pub(crate) mod envelope;
-pub(crate) mod groups;
+mod forwarding;
+pub mod groups;
 pub(crate) mod nodes;
-pub(crate) mod records;
+pub mod records;
 mod refusals;
-pub(crate) mod service;
-pub(crate) mod shares;
-pub(crate) mod topics;
-pub(crate) mod transactions;
+pub mod service;
+pub mod shares;
+pub mod topics;
+pub mod transactions;
 
 pub use dispatch::served_apis;
-pub(crate) use dispatch::{is_served_on, served_versions};
+pub use dispatch::{is_served_on, served_versions};
 
 #[cfg(test)]
 mod tests {
-    use super::{NAMED_MAX, check_named};
+    use super::NAMED_MAX;
+    use super::check_named;
 
     #[test]
     fn s08_a_request_names_no_more_than_a_broker_has() {

@@ -6,7 +6,8 @@
 pub(crate) mod login;
 mod tokens;
 
-use crate::broker::{BROKER_CONFIGS, Broker};
+use node_context::BROKER_CONFIGS;
+use crate::Broker;
 use arc_swap::ArcSwap;
 use auth::{
     Accounts, BearerToken, MappingRules, Mechanism, ScramCredential, ScramHash, Secret, TokenKey, login_module, subject,
@@ -23,7 +24,7 @@ use tokens::Provider;
 
 /// The node's demands on clients, and its own papers for other nodes.
 #[derive(Debug)]
-pub(crate) struct Authentication {
+pub struct Authentication {
     /// By the names of their listeners. They follow what is changed while the node runs.
     listeners: ArcSwap<Logins>,
     /// The sockets of the listeners hold on to these.
@@ -34,14 +35,14 @@ pub(crate) struct Authentication {
     /// in whom they keep out.
     is_closed: AtomicBool,
     /// Protects the connections to other brokers, and to controllers.
-    pub(crate) to_brokers: Option<Arc<ClientSecurity>>,
-    pub(crate) to_controllers: Option<Arc<ClientSecurity>>,
+    pub to_brokers: Option<Arc<ClientSecurity>>,
+    pub to_controllers: Option<Arc<ClientSecurity>>,
     /// `connection.failed.authentication.delay.ms`: guesses are slow (KIP-306).
     pub(crate) failure_delay: Duration,
     /// `sasl.server.max.receive.size`: what a stranger may send at once.
     pub(crate) stranger_bytes_max: usize,
     /// `delegation.token.secret.key`, where it is set.
-    pub(crate) token_key: Option<TokenKey>,
+    pub token_key: Option<TokenKey>,
     /// Makes salts for users that do not exist.
     secret: String,
 }
@@ -89,7 +90,7 @@ impl Authentication {
     ///
     /// # Errors
     /// The listener, the config and what is wrong with it.
-    pub(crate) fn new(config: &Arc<NodeConfig>) -> Result<Arc<Authentication>, String> {
+    pub fn new(config: &Arc<NodeConfig>) -> Result<Arc<Authentication>, String> {
         let Papers { listeners, to_brokers, to_controllers } = Papers::read(config)?;
         let tls = listeners.iter().filter_map(|(name, login)| Some((name.clone(), login.tls.clone()?))).collect();
         Ok(Arc::new(Authentication {
@@ -111,7 +112,7 @@ impl Authentication {
 
     /// Follows the configs of connections that are set for this broker. When they cannot be followed, the log says why,
     /// and everything stays as it was; they are tried again, since a file may be what is missing.
-    pub(crate) fn publish(&self, image: &MetadataImage) {
+    pub fn publish(&self, image: &MetadataImage) {
         let wanted = dynamic_configs(&self.config, image);
         let mut following = self.following.lock();
         if following.wanted != wanted {
@@ -133,7 +134,7 @@ impl Authentication {
     }
 
     /// Why nobody is let in on a listener, if so.
-    pub(crate) fn closed(&self, listener: &str) -> Option<&'static str> {
+    pub fn closed(&self, listener: &str) -> Option<&'static str> {
         let is_open = || self.config.protocol_of(listener) == SecurityProtocol::Plaintext;
         (self.is_closed.load(Ordering::Acquire) && !is_open()).then_some(
             "the settings of TLS and the login that were changed while the node ran cannot be followed: see its log",
@@ -144,7 +145,7 @@ impl Authentication {
     ///
     /// # Errors
     /// The config that is wrong, and why.
-    pub(crate) fn check(&self, changed: &BTreeMap<String, String>) -> Result<(), String> {
+    pub fn check(&self, changed: &BTreeMap<String, String>) -> Result<(), String> {
         let listeners = Papers::read_with(&self.config, changed)?.listeners;
         let is_locked = |name: &&String| listeners[*name].mechanisms.is_empty() && !self.mechanisms(name).is_empty();
         listeners.keys().find(is_locked).map_or(Ok(()), |name| {
@@ -170,18 +171,18 @@ impl Authentication {
     }
 
     /// TLS of a listener, if its connections have it.
-    pub(crate) fn tls(&self, listener: &str) -> Option<Arc<TlsServer>> {
+    pub fn tls(&self, listener: &str) -> Option<Arc<TlsServer>> {
         self.tls.get(listener).cloned()
     }
 
     /// Returns whether any connection uses TLS or SASL, so that there is something to [`Authentication::refresh`].
-    pub(crate) fn has_credentials(&self) -> bool {
+    pub fn has_credentials(&self) -> bool {
         let is_secured = |listener: &Listener| listener.protocol != SecurityProtocol::Plaintext;
         self.config.listeners.iter().any(is_secured) || self.to_controllers.is_some()
     }
 
     /// Reloads keys and certificates that have changed. May block on a file or on an OAuth provider.
-    pub(crate) fn refresh(&self) {
+    pub fn refresh(&self) {
         self.tls.values().for_each(|tls| tls.refresh());
         self.listeners.load_full().values().filter_map(|listener| listener.provider()).for_each(Provider::refresh);
         self.to_brokers.iter().chain(&self.to_controllers).for_each(|security| security.refresh());
@@ -217,9 +218,9 @@ impl Authentication {
         login.mechanisms.contains_key(&mechanism).then(|| KnownUsers {
             login,
             mechanism,
-            image: broker.image(),
+            image: broker.context.image(),
             authentication: self,
-            now_ms: broker.clock.wall().0,
+            now_ms: broker.context.clock.wall().0,
         })
     }
 }
@@ -257,7 +258,7 @@ impl Papers {
 }
 
 /// The configs that are set for this broker alone, whatever they are about.
-pub(crate) fn dynamic_configs(config: &NodeConfig, image: &MetadataImage) -> BTreeMap<String, String> {
+pub fn dynamic_configs(config: &NodeConfig, image: &MetadataImage) -> BTreeMap<String, String> {
     let broker = config.node_id.to_string();
     let set = image.configs(BROKER_CONFIGS, &broker).filter(|(name, _)| is_of_connections(name));
     set.map(|(name, value)| (name.to_owned(), value.to_owned())).collect()
@@ -269,7 +270,7 @@ pub(crate) fn is_of_connections(name: &str) -> bool {
 }
 
 /// The key of delegation tokens.
-pub(crate) fn token_key(config: &NodeConfig) -> Option<TokenKey> {
+pub fn token_key(config: &NodeConfig) -> Option<TokenKey> {
     let key = config.value("delegation.token.secret.key").filter(|key| !key.is_empty())?;
     Some(TokenKey::new(&Secret::new(key)))
 }
@@ -326,7 +327,7 @@ fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Us
 ///
 /// # Errors
 /// The config that is wrong or missing.
-pub(crate) fn of_own_clients(config: &NodeConfig) -> Result<Option<Arc<ClientSecurity>>, String> {
+pub fn of_own_clients(config: &NodeConfig) -> Result<Option<Arc<ClientSecurity>>, String> {
     to_others(config, (config.inter_broker_listener().to_owned(), "sasl.mechanism.inter.broker.protocol"))
 }
 
@@ -377,7 +378,7 @@ impl KnownUsers<'_> {
 }
 
 /// The part of a user's password that the cluster keeps.
-pub(crate) fn scram_credential(image: &MetadataImage, hash: ScramHash, user: &str) -> Option<ScramCredential> {
+pub fn scram_credential(image: &MetadataImage, hash: ScramHash, user: &str) -> Option<ScramCredential> {
     let record = image.scram_credential(hash.code(), user)?;
     Some(ScramCredential {
         salt: record.salt.to_vec(),

@@ -6,30 +6,29 @@
 //! thread, which loads shards and fires deadlines. Lock order: shard, then partition; a partition calls its observer
 //! with no lock held.
 
-mod cuts;
+mod pruning;
 mod driver;
 mod groups;
 mod host;
 mod load;
-pub(crate) mod markers;
+pub mod markers;
 mod outbox;
 mod producer_ids;
 mod shares;
 mod transactions;
 
-pub(crate) use cuts::Cuts;
-pub(crate) use driver::Driver;
-pub(crate) use groups::{GroupCoordinator, group_settings};
-pub(crate) use outbox::{Errand, Outbox};
-pub(crate) use producer_ids::ProducerIds;
-pub(crate) use shares::{ShareCoordinator, share_settings};
-pub(crate) use transactions::{TransactionCoordinator, transaction_settings};
+pub use pruning::Cuts;
+pub use driver::Driver;
+pub use groups::{GroupCoordinator, group_settings};
+pub use outbox::{Errand, Outbox};
+pub use producer_ids::ProducerIds;
+pub use shares::{ShareCoordinator, share_settings};
+pub use transactions::{TransactionCoordinator, transaction_settings};
 
-use crate::broker::Broker;
-use crate::partitions::partition::Signal;
+use partition::partition::Signal;
 
-use crate::partitions::Partitions;
-use crate::partitions::partition::Partition;
+use partition::Partitions;
+use partition::partition::Partition;
 use coordinator_core::{Effects, Machine, Now, Ticket};
 use host::Host;
 use metadata::{Changes, MetadataImage};
@@ -41,7 +40,7 @@ use tokio::sync::oneshot;
 use types::{Clock, ErrorCode, LeaderEpoch, Monotonic, Refusal, Uuid};
 
 /// A machine that can live on an internal topic.
-pub(crate) trait Hosted: Machine<Record: Send, Reply: Send, Timer: Send, Errand: Send> + Send + 'static {
+pub trait Hosted: Machine<Record: Send, Reply: Send, Timer: Send, Errand: Send> + Send + 'static {
     /// The topic that its records are in.
     const TOPIC: &'static str;
 
@@ -62,13 +61,13 @@ pub(crate) trait Hosted: Machine<Record: Send, Reply: Send, Timer: Send, Errand:
 }
 
 /// A reply that comes when what it rests on is committed.
-pub(crate) type Answer<M> = oneshot::Receiver<Result<<M as Machine>::Reply, Refusal>>;
+pub type Answer<M> = oneshot::Receiver<Result<<M as Machine>::Reply, Refusal>>;
 
 /// Makes a machine for a shard.
 type MakeMachine<M> = Box<dyn Fn(&MetadataImage) -> M + Send + Sync>;
 
 /// All shards of one kind of machine on this node.
-pub(crate) struct Coordinator<M: Hosted> {
+pub struct Coordinator<M: Hosted> {
     clock: Arc<dyn Clock>,
     partitions: Arc<Partitions>,
     metrics: Arc<Metrics>,
@@ -78,7 +77,7 @@ pub(crate) struct Coordinator<M: Hosted> {
 }
 
 impl<M: Hosted> Coordinator<M> {
-    pub(crate) fn new(
+    pub fn new(
         clock: Arc<dyn Clock>,
         partitions: Arc<Partitions>,
         metrics: Arc<Metrics>,
@@ -104,7 +103,7 @@ impl<M: Hosted> Coordinator<M> {
     ///
     /// # Errors
     /// NOT_COORDINATOR as long as there is no such topic.
-    pub(crate) fn shard_of(image: &MetadataImage, key: &str) -> Result<i32, Refusal> {
+    pub fn shard_of(image: &MetadataImage, key: &str) -> Result<i32, Refusal> {
         shard_of(image, M::TOPIC, key)
     }
 
@@ -116,7 +115,7 @@ impl<M: Hosted> Coordinator<M> {
     ///
     /// # Errors
     /// NOT_COORDINATOR when the shard is not here, COORDINATOR_LOAD_IN_PROGRESS while it loads.
-    pub(crate) fn ask(
+    pub fn ask(
         &self,
         index: i32,
         decide: impl FnOnce(&mut M, Now, Ticket, &mut Effects<M>),
@@ -129,7 +128,7 @@ impl<M: Hosted> Coordinator<M> {
     ///
     /// # Errors
     /// As there, and those of `check`.
-    pub(crate) fn ask_if<T>(
+    pub fn ask_if<T>(
         &self,
         index: i32,
         check: impl FnOnce(&Partition) -> Result<T, Refusal>,
@@ -146,7 +145,7 @@ impl<M: Hosted> Coordinator<M> {
     }
 
     /// Lets a shard decide on something that nobody waits for; one that is not here any more has nothing to decide.
-    pub(crate) fn step(&self, index: i32, decide: impl FnOnce(&mut M, Now, &mut Effects<M>)) {
+    pub fn step(&self, index: i32, decide: impl FnOnce(&mut M, Now, &mut Effects<M>)) {
         let host = self.hosts.read().get(&index).cloned();
         if let Some(host) = host {
             host.step(self.now(), decide);
@@ -155,12 +154,12 @@ impl<M: Hosted> Coordinator<M> {
     }
 
     /// The shards that are here.
-    pub(crate) fn indexes(&self) -> Vec<i32> {
+    pub fn indexes(&self) -> Vec<i32> {
         self.hosts.read().keys().copied().collect()
     }
 
     /// Follows a change of the metadata, after the partitions have.
-    pub(crate) fn publish(&self, image: &MetadataImage, changes: &Changes) {
+    pub fn publish(&self, image: &MetadataImage, changes: &Changes) {
         if is_of_interest(changes) {
             self.hosts.read().values().for_each(|host| host.note_metadata(image, changes.topics.iter().copied()));
         }
@@ -191,7 +190,7 @@ impl<M: Hosted> Coordinator<M> {
         self.close(index);
         let (clock, metrics) = (Arc::clone(&self.clock), Arc::clone(&self.metrics));
         let host = Host::new(Arc::clone(&partition), epoch, clock, metrics, Arc::clone(&self.outbox), image.clone());
-        partition.observe(Arc::downgrade(&host) as std::sync::Weak<dyn crate::partitions::partition::Observer>);
+        partition.observe(Arc::downgrade(&host) as std::sync::Weak<dyn partition::partition::Observer>);
         // A new partition has nothing to load: its groups are served at once.
         if partition.is_empty() {
             host.load(&self.make, self.now());
@@ -208,7 +207,7 @@ impl<M: Hosted> Coordinator<M> {
 
     /// One round of the coordinator's thread: tells of metadata, loads what has to be loaded, fires what is due.
     /// Returns when the next round is due.
-    pub(crate) fn drive(&self) -> Option<Monotonic> {
+    pub fn drive(&self) -> Option<Monotonic> {
         let hosts: Vec<Arc<Host<M>>> = self.hosts.read().values().cloned().collect();
         let mut next: Option<Monotonic> = None;
         for host in hosts {
@@ -223,7 +222,7 @@ impl<M: Hosted> Coordinator<M> {
     }
 
     /// Shows the machines that are loaded, each with its index.
-    pub(crate) fn see(&self, mut see: impl FnMut(i32, &M)) {
+    pub fn see(&self, mut see: impl FnMut(i32, &M)) {
         let hosts: Vec<(i32, Arc<Host<M>>)> =
             self.hosts.read().iter().map(|(index, host)| (*index, Arc::clone(host))).collect();
         hosts.into_iter().for_each(|(index, host)| host.see(|machine| see(index, machine)));
@@ -253,7 +252,7 @@ impl<M: Hosted> Coordinator<M> {
     }
 
     /// Refuses all waiting requests: the node stops.
-    pub(crate) fn shut_down(&self) {
+    pub fn shut_down(&self) {
         self.indexes().into_iter().for_each(|index| self.close(index));
     }
 }
@@ -263,13 +262,16 @@ fn is_of_interest(changes: &Changes) -> bool {
     !changes.topics.is_empty() || !changes.configs.is_empty() || changes.features
 }
 
-/// One round of the coordinators' thread. Returns when the next one is due.
-pub(crate) fn drive(broker: &Arc<Broker>) -> Option<Monotonic> {
-    let next = [broker.groups.drive(), broker.transactions.drive(), broker.share_states.drive()];
-    let next =
-        next.into_iter().flatten().chain(broker.shares.drive(broker)).chain(broker.share_cuts.drive(broker)).min();
-    markers::go_on(broker);
-    next
+
+/// Whether another coordinator, or the same one a moment later, may say something else.
+pub fn is_moving(code: ErrorCode) -> bool {
+    matches!(
+        code,
+        ErrorCode::NotCoordinator
+            | ErrorCode::CoordinatorNotAvailable
+            | ErrorCode::CoordinatorLoadInProgress
+            | ErrorCode::NetworkException
+    )
 }
 
 /// The partition of an internal topic that a key belongs to.

@@ -10,8 +10,7 @@ mod leader;
 mod log;
 mod sampler;
 
-pub(crate) use answer::{described, is_wanted, listed};
-pub(crate) use count::{Place, count, groups, places};
-pub(crate) use leader::answer;
-pub(crate) use log::TOPIC;
-pub(crate) use sampler::{Histories, run};
+pub use answer::{described, is_wanted, listed};
+pub use count::{Place, count, groups, places};
+pub use leader::answer;
+pub use sampler::{Histories, run};

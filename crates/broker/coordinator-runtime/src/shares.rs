@@ -7,17 +7,17 @@
 
 mod connection;
 mod held;
-mod letters;
-pub(crate) mod persister;
+mod dead_letters;
+pub mod persister;
 mod settings;
 
-pub(crate) use connection::Connection;
-pub(crate) use held::{Held, persist};
-pub(crate) use settings::{Defaults, Settings};
+pub use connection::Connection;
+pub use held::{Held, persist};
+pub use settings::{Defaults, Settings};
 
-use crate::broker::Broker;
+use crate::Coordinators;
 use config::NodeConfig;
-use letters::Letters;
+use dead_letters::Letters;
 use metadata::{Changes, MetadataImage};
 use parking_lot::{Mutex, MutexGuard};
 use share_coordinator::{Key, Sessions};
@@ -27,7 +27,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use types::{ErrorCode, Monotonic, NodeId, Refusal};
 
 /// The share groups of the partitions that this node leads.
-pub(crate) struct Shares {
+pub struct Shares {
     sessions: Mutex<Sessions>,
     partitions: Mutex<BTreeMap<Key, Arc<Held>>>,
     pub(crate) defaults: Defaults,
@@ -37,7 +37,7 @@ pub(crate) struct Shares {
 }
 
 impl Shares {
-    pub(crate) fn new(config: &Arc<NodeConfig>) -> Arc<Self> {
+    pub fn new(config: &Arc<NodeConfig>) -> Arc<Self> {
         let sessions_max = usize::try_from(config.number("group.share.max.share.sessions")).unwrap_or(usize::MAX);
         Arc::new(Self {
             sessions: Mutex::new(Sessions::new(sessions_max)),
@@ -49,17 +49,17 @@ impl Shares {
         })
     }
 
-    pub(crate) fn sessions(&self) -> MutexGuard<'_, Sessions> {
+    pub fn sessions(&self) -> MutexGuard<'_, Sessions> {
         self.sessions.lock()
     }
 
     /// The settings in force of a group.
-    pub(crate) fn settings(&self, image: &MetadataImage, group: &str) -> Settings {
+    pub fn settings(&self, image: &MetadataImage, group: &str) -> Settings {
         self.defaults.of_group(image, group)
     }
 
     /// A partition as a group reads it, if it does.
-    pub(crate) fn known(&self, key: &Key) -> Option<Arc<Held>> {
+    pub fn known(&self, key: &Key) -> Option<Arc<Held>> {
         self.partitions.lock().get(key).cloned()
     }
 
@@ -68,10 +68,10 @@ impl Shares {
     ///
     /// # Errors
     /// When this node does not lead the partition.
-    pub(crate) fn hold(&self, broker: &Arc<Broker>, key: &Key) -> Result<Arc<Held>, Refusal> {
-        let partition = broker.partition_by_id(key.topic, key.partition)?;
+    pub fn hold(&self, coordinators: &Arc<Coordinators>, key: &Key) -> Result<Arc<Held>, Refusal> {
+        let partition = coordinators.manager.partition_by_id(key.topic, key.partition)?;
         let (leader, epoch) = partition.leader();
-        if leader != broker.node_id {
+        if leader != coordinators.context.node_id {
             return Err(not_leader(leader));
         }
         let mut partitions = self.partitions.lock();
@@ -83,12 +83,12 @@ impl Shares {
             before.close(&not_leader(NodeId::NONE));
         }
         drop(partitions);
-        tokio::task::spawn_local(held::load(Arc::clone(broker), Arc::clone(&held)));
+        tokio::task::spawn_local(held::load(Arc::clone(coordinators), Arc::clone(&held)));
         Ok(held)
     }
 
     /// Forgets a partition, so that it is read anew.
-    pub(crate) fn forget(&self, held: &Arc<Held>, why: &Refusal) {
+    pub fn forget(&self, held: &Arc<Held>, why: &Refusal) {
         let mut partitions = self.partitions.lock();
         if partitions.get(&held.key).is_some_and(|known| Arc::ptr_eq(known, held)) {
             partitions.remove(&held.key);
@@ -98,7 +98,7 @@ impl Shares {
     }
 
     /// Ends a member's session: others may have what it held. `connection` is the one that has ended, if any.
-    pub(crate) fn leave(&self, broker: &Arc<Broker>, group: &Arc<str>, member: &str, connection: Option<u64>) {
+    pub fn leave(&self, coordinators: &Arc<Coordinators>, group: &Arc<str>, member: &str, connection: Option<u64>) {
         let mut sessions = self.sessions.lock();
         let ended = match connection {
             Some(connection) => sessions.end_with(group, member, connection),
@@ -115,18 +115,18 @@ impl Shares {
             partitions.range(from..).take_while(|(key, _)| key.group == *group).map(|(_, held)| held.clone()).collect()
         };
         for held in of_group {
-            held.release(broker, member);
+            held.release(coordinators, member);
             if is_last {
-                self.forget_unread(broker, &held);
+                self.forget_unread(coordinators, &held);
             }
         }
     }
 
     /// Forgets a partition of a group without members here: where it begins may be changed while nobody reads. One with
     /// dead letters on their way stays until they are written.
-    fn forget_unread(&self, broker: &Broker, held: &Arc<Held>) {
-        let limits = self.settings(&broker.image(), &held.key.group).limits;
-        let is_dying = held.with(broker, |share| (!share.dying(&limits).is_empty(), false));
+    fn forget_unread(&self, coordinators: &Coordinators, held: &Arc<Held>) {
+        let limits = self.settings(&coordinators.context.image(), &held.key.group).limits;
+        let is_dying = held.with(coordinators, |share| (!share.dying(&limits).is_empty(), false));
         if !matches!(is_dying, Ok(Some(true))) && !self.sessions().has_group(&held.key.group) {
             self.forget(held, &Refusal::new(ErrorCode::UnknownTopicOrPartition, "the group has no member here"));
         }
@@ -134,10 +134,10 @@ impl Shares {
 
     /// Follows a change of the metadata, after the partitions have: what this node does not lead any more is not its to
     /// give out.
-    pub(crate) fn publish(&self, image: &MetadataImage, changes: &Changes) {
+    pub fn publish(&self, image: &MetadataImage, changes: &Changes) {
         for (_, group) in changes.configs.iter().filter(|(kind, _)| *kind == settings::GROUP_CONFIGS) {
             if let Some(target) = self.settings(image, group).letters
-                && let Some(why) = letters::refusal(&self.config, image, &target.topic)
+                && let Some(why) = dead_letters::refusal(&self.config, image, &target.topic)
             {
                 tracing::warn!(%group, topic = %target.topic, "the group's dead letters will be lost: {why}");
             }
@@ -155,14 +155,14 @@ impl Shares {
     }
 
     /// Ends the locks that have run out. The coordinators' thread calls this again at the time that it returns.
-    pub(crate) fn drive(&self, broker: &Arc<Broker>) -> Option<Monotonic> {
-        let now = broker.clock.monotonic();
+    pub fn drive(&self, coordinators: &Arc<Coordinators>) -> Option<Monotonic> {
+        let now = coordinators.context.clock.monotonic();
         let due: Vec<Arc<Held>> = {
             let partitions = self.partitions.lock();
             partitions.values().filter(|held| held.deadline().is_some_and(|at| at <= now)).cloned().collect()
         };
-        due.iter().for_each(|held| held.expire(broker, now));
-        let letters = self.letters.drive(broker);
+        due.iter().for_each(|held| held.expire(coordinators, now));
+        let letters = self.letters.drive(coordinators);
         self.partitions.lock().values().filter_map(|held| held.deadline()).chain(letters).min()
     }
 

@@ -8,27 +8,27 @@ use std::sync::OnceLock;
 
 /// The reason why a node has to end, once there is one.
 #[derive(Default)]
-pub(crate) struct Halt(OnceLock<String>);
+pub struct Halt(OnceLock<String>);
 
 /// Halts the node when a panic unwinds past it.
 #[must_use = "it guards only while it is held"]
-pub(crate) struct Vital<'h> {
+pub struct Vital<'h> {
     halt: &'h Halt,
     part: &'h str,
 }
 
 impl Halt {
     /// Halts the node. The first reason is kept.
-    pub(crate) fn set(&self, reason: String) {
+    pub fn set(&self, reason: String) {
         self.0.get_or_init(|| reason);
     }
 
-    pub(crate) fn reason(&self) -> Option<String> {
+    pub fn reason(&self) -> Option<String> {
         self.0.get().cloned()
     }
 
     /// Guards a thread or task that the node cannot do without. `part` names it in the reason.
-    pub(crate) fn on_panic<'h>(&'h self, part: &'h str) -> Vital<'h> {
+    pub fn on_panic<'h>(&'h self, part: &'h str) -> Vital<'h> {
         Vital { halt: self, part }
     }
 }

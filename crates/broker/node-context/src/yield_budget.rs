@@ -8,19 +8,19 @@ use types::{Clock, Monotonic};
 const TURN_MS_MAX: i64 = 1;
 
 /// When the turn began.
-pub(crate) struct Pace {
+pub struct Pace {
     clock: Arc<dyn Clock>,
     until: Monotonic,
 }
 
 impl Pace {
     /// A turn begins now.
-    pub(crate) fn new(clock: &Arc<dyn Clock>) -> Pace {
+    pub fn new(clock: &Arc<dyn Clock>) -> Pace {
         Pace { clock: Arc::clone(clock), until: clock.monotonic().plus_millis(TURN_MS_MAX) }
     }
 
     /// After each piece of the work: lets others run when the turn is over.
-    pub(crate) async fn give_way(&mut self) {
+    pub async fn give_way(&mut self) {
         if self.until.since(self.clock.monotonic()).is_zero() {
             tokio::task::yield_now().await;
             self.until = self.clock.monotonic().plus_millis(TURN_MS_MAX);

@@ -16,7 +16,7 @@ type Assignment = (Uuid, Uuid, i32);
 
 /// The newest log dir of each such replica, by its topic and index.
 #[derive(Default)]
-pub(crate) struct Assignments(Mutex<BTreeMap<(Uuid, i32), Uuid>>);
+pub struct Assignments(Mutex<BTreeMap<(Uuid, i32), Uuid>>);
 
 impl Assignments {
     /// `directory` is [`Uuid::LOST_DIR`] when it is not known, and not here.
@@ -25,7 +25,7 @@ impl Assignments {
     }
 
     /// Requests that tell of all of them.
-    pub(crate) fn requests(&self, node: NodeId, broker_epoch: i64) -> Vec<AssignReplicasToDirsRequest> {
+    pub fn requests(&self, node: NodeId, broker_epoch: i64) -> Vec<AssignReplicasToDirsRequest> {
         let mut all: Vec<Assignment> = self.0.lock().iter().map(|(key, dir)| (*dir, key.0, key.1)).collect();
         all.sort_unstable();
         let requests = all.chunks(ASSIGNED_AT_ONCE).map(|some| AssignReplicasToDirsRequest {
@@ -38,7 +38,7 @@ impl Assignments {
     }
 
     /// The controller has decided on a request. Replicas that have moved on meanwhile are told of again.
-    pub(crate) fn settle(&self, request: &AssignReplicasToDirsRequest) {
+    pub fn settle(&self, request: &AssignReplicasToDirsRequest) {
         let mut open = self.0.lock();
         for (directory, topic) in request.directories.iter().flat_map(|dir| dir.topics.iter().map(|of| (dir.id, of))) {
             for replica in topic.partitions.iter().map(|partition| (topic.topic_id, partition.partition_index)) {
@@ -62,7 +62,9 @@ fn in_directory(some: &[Assignment]) -> DirectoryData {
 
 #[cfg(test)]
 mod tests {
-    use super::{Assignments, NodeId, Uuid};
+    use super::Assignments;
+    use super::NodeId;
+    use super::Uuid;
 
     #[test]
     fn the_newest_log_dir_of_a_replica_is_told_until_the_controller_has_decided_on_it() {

@@ -2,35 +2,60 @@
 //! logs before their recovery points are written down. It also writes the checkpoints, which tell a start what it need
 //! not read again.
 
-use crate::broker::Broker;
-use crate::partitions::partition::Partition;
+use crate::ReplicaManager;
+use crate::partition::Partition;
 use log_dirs::LogDirHandle;
 use log_dirs::Wanted;
 use partition_log::{DiskError, OffsetCheckpoint, checkpoint_name};
 use raft_runtime::METADATA_TOPIC;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use types::{Offset, TopicPartition};
+use partition_log::{Committed, SyncTicket};
+use telemetry::Metrics;
+use types::{Clock, Offset, TopicPartition};
+
+/// Makes one round of a log dir's committer durable.
+pub fn sync_round(
+    handle: &LogDirHandle,
+    metrics: &Metrics,
+    clock: &dyn Clock,
+    tickets: &[SyncTicket],
+) -> Result<(), DiskError> {
+    let started = clock.monotonic();
+    handle.write_ahead.on_round(started);
+    let synced = partition_log::commit(
+        handle.dir.disk().as_ref(),
+        handle.dir.path(),
+        Some(handle.write_ahead.as_ref()),
+        tickets,
+    );
+    metrics.commits.add(1);
+    metrics.commit_seconds.observe(clock.monotonic().since(started));
+    if synced? == Committed::WriteAhead && handle.write_ahead.is_filling() {
+        handle.flusher.want_retire();
+    }
+    Ok(())
+}
 
 /// Does what is wanted of the log dir at `at`, which fails with what of it fails; whether it was done.
-pub(crate) fn carry_out(broker: &Broker, at: usize, wanted: Wanted) -> bool {
-    let handle = &broker.log_dirs[at];
+pub fn carry_out(manager: &ReplicaManager, at: usize, wanted: Wanted) -> bool {
+    let handle = &manager.log_dirs[at];
     if handle.is_offline() {
         return false;
     }
     // R25: what failed to reach the disk is lost, and a second attempt would say otherwise.
-    try_to(broker, at, handle, wanted).inspect_err(|error| handle.fail(error)).is_ok()
+    try_to(manager, at, handle, wanted).inspect_err(|error| handle.fail(error)).is_ok()
 }
 
-fn try_to(broker: &Broker, at: usize, handle: &LogDirHandle, wanted: Wanted) -> Result<(), DiskError> {
+fn try_to(manager: &ReplicaManager, at: usize, handle: &LogDirHandle, wanted: Wanted) -> Result<(), DiskError> {
     if wanted.log_starts {
-        checkpoint(broker, at, checkpoint_name::LOG_START)?;
+        checkpoint(manager, at, checkpoint_name::LOG_START)?;
     }
     if wanted.checkpoint {
-        move_recovery_points(broker, at, handle)?;
+        move_recovery_points(manager, at, handle)?;
     } else if wanted.closed_segments {
-        let waiting: Vec<_> = broker.partitions.in_dir(at).into_iter().filter(|log| log.awaits_flush()).collect();
-        waiting.chunks(FLUSHED_AT_ONCE).try_for_each(|group| flush_group(broker, at, group, false))?;
+        let waiting: Vec<_> = manager.partitions.in_dir(at).into_iter().filter(|log| log.awaits_flush()).collect();
+        waiting.chunks(FLUSHED_AT_ONCE).try_for_each(|group| flush_group(manager, at, group, false))?;
     }
     // A flush has synced most segments, which makes this cheap.
     if wanted.retire {
@@ -39,13 +64,13 @@ fn try_to(broker: &Broker, at: usize, handle: &LogDirHandle, wanted: Wanted) -> 
     Ok(())
 }
 
-fn move_recovery_points(broker: &Broker, at: usize, handle: &LogDirHandle) -> Result<(), DiskError> {
-    flush_logs(broker, at, false)?;
-    if handle.dir.path() == broker.config.metadata_log_dir {
-        broker.quorum.flush()?;
+fn move_recovery_points(manager: &ReplicaManager, at: usize, handle: &LogDirHandle) -> Result<(), DiskError> {
+    flush_logs(manager, at, false)?;
+    if handle.dir.path() == manager.context.config.metadata_log_dir {
+        manager.context.quorum.flush()?;
     }
     for name in [checkpoint_name::RECOVERY_POINT, checkpoint_name::LOG_START] {
-        checkpoint(broker, at, name)?;
+        checkpoint(manager, at, name)?;
     }
     Ok(())
 }
@@ -55,13 +80,13 @@ fn move_recovery_points(broker: &Broker, at: usize, handle: &LogDirHandle) -> Re
 const FLUSHED_AT_ONCE: usize = 1_024;
 
 /// Flushes the logs of one log dir, a group of them with the same syncs; `closes` readies them for a clean start.
-pub(crate) fn flush_logs(broker: &Broker, at: usize, closes: bool) -> Result<(), DiskError> {
-    let all: Vec<_> = broker.partitions.in_dir(at).into_iter().collect();
-    all.chunks(FLUSHED_AT_ONCE).try_for_each(|group| flush_group(broker, at, group, closes))
+pub fn flush_logs(manager: &ReplicaManager, at: usize, closes: bool) -> Result<(), DiskError> {
+    let all: Vec<_> = manager.partitions.in_dir(at).into_iter().collect();
+    all.chunks(FLUSHED_AT_ONCE).try_for_each(|group| flush_group(manager, at, group, closes))
 }
 
-fn flush_group(broker: &Broker, at: usize, group: &[Arc<Partition>], closes: bool) -> Result<(), DiskError> {
-    let handle = &broker.log_dirs[at];
+fn flush_group(manager: &ReplicaManager, at: usize, group: &[Arc<Partition>], closes: bool) -> Result<(), DiskError> {
+    let handle = &manager.log_dirs[at];
     let (disk, root) = (handle.dir.disk().as_ref(), handle.dir.path());
     let (mut partitions, mut tickets): (Vec<Arc<Partition>>, Vec<_>) = (Vec::new(), Vec::new());
     for partition in group {
@@ -80,15 +105,15 @@ fn flush_group(broker: &Broker, at: usize, group: &[Arc<Partition>], closes: boo
 }
 
 /// Writes one of the offset checkpoints of a log dir.
-pub(crate) fn checkpoint(broker: &Broker, at: usize, name: &str) -> Result<(), DiskError> {
-    let handle = &broker.log_dirs[at];
+pub fn checkpoint(manager: &ReplicaManager, at: usize, name: &str) -> Result<(), DiskError> {
+    let handle = &manager.log_dirs[at];
     // Asked before the checkpoint's lock is taken: the publisher holds the quorum, and may wait for that lock.
-    let is_metadata_dir = handle.dir.path() == broker.config.metadata_log_dir;
-    let metadata = (name == checkpoint_name::RECOVERY_POINT && is_metadata_dir).then(|| broker.quorum.recovery_point());
+    let is_metadata_dir = handle.dir.path() == manager.context.config.metadata_log_dir;
+    let metadata = (name == checkpoint_name::RECOVERY_POINT && is_metadata_dir).then(|| manager.context.quorum.recovery_point());
     let mut partitions = Vec::new();
     let checkpoint = handle.store_checkpoint(name, || {
-        partitions = broker.partitions.in_dir(at);
-        let mut checkpoint = partitions_checkpoint(broker, at, name, &partitions);
+        partitions = manager.partitions.in_dir(at);
+        let mut checkpoint = partitions_checkpoint(manager, at, name, &partitions);
         if let Some(offset) = metadata {
             checkpoint.0.insert(TopicPartition::new(METADATA_TOPIC, 0), offset);
         }
@@ -103,11 +128,11 @@ pub(crate) fn checkpoint(broker: &Broker, at: usize, name: &str) -> Result<(), D
     Ok(())
 }
 
-fn partitions_checkpoint(broker: &Broker, at: usize, name: &str, partitions: &[Arc<Partition>]) -> OffsetCheckpoint {
+fn partitions_checkpoint(manager: &ReplicaManager, at: usize, name: &str, partitions: &[Arc<Partition>]) -> OffsetCheckpoint {
     let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
     let open = partitions.iter().map(|partition| (partition.tp.clone(), partition.checkpoints()));
     // A partition whose log is being opened is in both lists: the open log knows better.
-    for (tp, told) in broker.partitions.unopened_in(at).into_iter().chain(open) {
+    for (tp, told) in manager.partitions.unopened_in(at).into_iter().chain(open) {
         let offset = match name {
             checkpoint_name::RECOVERY_POINT => told.recovery_point,
             checkpoint_name::HIGH_WATERMARK => told.high_watermark,

@@ -1,15 +1,20 @@
 //! The partitions of this node, and how they follow the metadata: made, elected, reconfigured, removed.
 
-mod ahead;
+mod preload;
+pub mod cleaner;
+pub mod flush;
+mod manager;
 mod assignments;
 mod moves;
 mod opening;
-pub(crate) mod partition;
-mod places;
+pub mod partition;
+mod placement;
 mod removal;
 
-use crate::node::environment::DisabledSafetyChecks;
-use crate::partitions::partition::{Checkpoints, Home, Partition, log_config};
+use crate::partition::Checkpoints;
+use crate::partition::Home;
+use crate::partition::Partition;
+use crate::partition::log_config;
 use assignments::Assignments;
 use config::{Durability, NodeConfig, TopicConfig};
 use log_dirs::LogDirHandle;
@@ -27,27 +32,51 @@ use std::sync::{Arc, OnceLock};
 use telemetry::TopicTraffic;
 use types::{Clock, NodeId, Offset, SeededRng, TopicPartition, Uuid};
 
-pub(crate) use ahead::Ahead;
-pub(crate) use moves::{Left, REST, has_short_name};
+pub use preload::{Ahead, Workers};
+pub use moves::{Left, REST, has_short_name};
 pub use partition::PartitionView;
-pub(crate) use places::Folders;
+pub use placement::Folders;
+
+/// The replicas on this node and the disks that they are on, as Kafka's `ReplicaManager`.
+pub struct ReplicaManager {
+    /// The node.
+    pub context: Arc<node_context::NodeContext>,
+    /// All partitions with a replica on this node.
+    pub partitions: Arc<Partitions>,
+    /// The log directories, including the metadata log directory.
+    pub log_dirs: Arc<Vec<LogDirHandle>>,
+    /// Reads segments that are not in the page cache, off the event loops.
+    pub cold_reads: log_dirs::ColdReads,
+}
+
+/// Measures that a node leaves out, so that a test can show that it would notice.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct DisabledSafetyChecks {
+    /// Of its logs.
+    pub logs: partition_log::DisabledSafetyChecks,
+    /// Of its replicas.
+    pub replicas: replication::DisabledSafetyChecks,
+    /// A replica whose log dir is gone is not made anew while the partition counts on it (R47).
+    pub skip_lost_replica_wait: types::NegativeControl,
+}
+
 
 /// A partition's folder that was found at start.
 #[derive(Clone, Debug)]
-pub(crate) struct Found {
-    pub(crate) dir: usize,
-    pub(crate) recovery_point: Offset,
-    pub(crate) high_watermark: Offset,
-    pub(crate) log_start: Offset,
-    pub(crate) compacted_to: Offset,
-    pub(crate) clean: bool,
+pub struct Found {
+    pub dir: usize,
+    pub recovery_point: Offset,
+    pub high_watermark: Offset,
+    pub log_start: Offset,
+    pub compacted_to: Offset,
+    pub clean: bool,
 }
 
 /// A topic's effective settings, and its logs'.
 type Settings = (Arc<TopicConfig>, Arc<LogConfig>);
 
 /// All partitions of this node.
-pub(crate) struct Partitions {
+pub struct Partitions {
     node: NodeId,
     clock: Arc<dyn Clock>,
     /// This start of the node, in a cluster: it leads nothing before the metadata knows of it. `None` for a node that
@@ -80,7 +109,7 @@ pub(crate) struct Partitions {
     /// Whether tiered storage is on.
     has_tiers: bool,
     /// Where partitions are that the metadata does not have there, for the controller.
-    pub(crate) assignments: Assignments,
+    pub assignments: Assignments,
     /// Whether the records of any topic have had to name schemas since the start: most nodes need not look.
     want_schemas: AtomicBool,
     /// Whether any topic has been a compacted one since the start.
@@ -95,7 +124,7 @@ pub(crate) struct Partitions {
 }
 
 impl Partitions {
-    pub(crate) fn new(
+    pub fn new(
         config: &NodeConfig,
         dirs: Arc<Vec<LogDirHandle>>,
         found: Folders,
@@ -133,48 +162,48 @@ impl Partitions {
     }
 
     /// One partition.
-    pub(crate) fn get(&self, topic: Uuid, index: i32) -> Option<Arc<Partition>> {
+    pub fn get(&self, topic: Uuid, index: i32) -> Option<Arc<Partition>> {
         self.by_id.read().get(&(topic, index)).cloned()
     }
 
     /// Whether there may be topics whose records have to name schemas.
-    pub(crate) fn want_schemas(&self) -> bool {
+    pub fn want_schemas(&self) -> bool {
         self.want_schemas.load(Ordering::Relaxed)
     }
 
     /// Whether there may be logs to compact.
-    pub(crate) fn may_be_compacted(&self) -> bool {
+    pub fn may_be_compacted(&self) -> bool {
         self.may_be_compacted.load(Ordering::Relaxed)
     }
 
     /// Counts of a topic's records that clients have written and read here.
-    pub(crate) fn traffic(&self, topic: Uuid) -> Option<Arc<TopicTraffic>> {
+    pub fn traffic(&self, topic: Uuid) -> Option<Arc<TopicTraffic>> {
         self.traffic.lock().get(&topic).cloned()
     }
 
     /// All partitions.
-    pub(crate) fn all(&self) -> Vec<Arc<Partition>> {
+    pub fn all(&self) -> Vec<Arc<Partition>> {
         self.by_id.read().values().cloned().collect()
     }
 
     /// All partitions, each with its topic's id and its index.
-    pub(crate) fn with_keys(&self) -> Vec<((Uuid, i32), Arc<Partition>)> {
+    pub fn with_keys(&self) -> Vec<((Uuid, i32), Arc<Partition>)> {
         self.by_id.read().iter().map(|(key, partition)| (*key, Arc::clone(partition))).collect()
     }
 
     /// The partitions of a log dir.
-    pub(crate) fn in_dir(&self, dir: usize) -> Vec<Arc<Partition>> {
+    pub fn in_dir(&self, dir: usize) -> Vec<Arc<Partition>> {
         self.by_id.read().values().filter(|partition| partition.dir() == dir).cloned().collect()
     }
 
     /// All partitions as an onlooker sees them, in order of topic id and index.
-    pub(crate) fn views(&self) -> Vec<PartitionView> {
+    pub fn views(&self) -> Vec<PartitionView> {
         let by_id = self.by_id.read();
         by_id.iter().map(|((topic, _), partition)| partition.view(*topic)).collect()
     }
 
     /// The log dir of a path that `log.dirs` names.
-    pub(crate) fn dir_at(&self, path: &str) -> Option<usize> {
+    pub fn dir_at(&self, path: &str) -> Option<usize> {
         let is_named = |at: &usize| self.for_logs[*at] && self.dirs[*at].dir.path() == std::path::Path::new(path);
         (0..self.dirs.len()).find(is_named)
     }
@@ -209,19 +238,19 @@ impl Partitions {
     }
 
     /// Whether a log dir has a log that a crash left and that was not opened since.
-    pub(crate) fn has_unrecovered(&self, dir: usize) -> bool {
+    pub fn has_unrecovered(&self, dir: usize) -> bool {
         let is_here = |found: &Found| found.dir == dir && !found.clean;
         self.found.lock().values().any(is_here) || self.unopened.lock().values().any(|(_, found)| is_here(found))
     }
 
     /// The changes that partitions and their copiers are to follow. These are all topics when the metadata come to know
     /// of this start of the node: before, it has led nothing and made no lost replica anew.
-    pub(crate) fn to_follow<'c>(&self, image: &MetadataImage, changes: &'c Changes) -> Cow<'c, Changes> {
+    pub fn to_follow<'c>(&self, image: &MetadataImage, changes: &'c Changes) -> Cow<'c, Changes> {
         if self.becomes_registered(image) { Cow::Owned(changes.with_all_topics(image)) } else { Cow::Borrowed(changes) }
     }
 
     /// Follows a change of the metadata; says how many partitions were to be opened.
-    pub(crate) fn publish(&self, config: &NodeConfig, image: &MetadataImage, changes: &Changes) -> usize {
+    pub fn publish(&self, config: &NodeConfig, image: &MetadataImage, changes: &Changes) -> usize {
         self.open_ahead(config, image);
         if let Some(own) = image.broker(self.node) {
             *self.cordoned.lock() = own.record.cordoned_log_dirs.clone().unwrap_or_default();
@@ -290,7 +319,7 @@ impl Partitions {
     }
 
     /// From now on this is a node of a cluster, in this start of it.
-    pub(crate) fn join_cluster(&self, incarnation: Uuid) {
+    pub fn join_cluster(&self, incarnation: Uuid) {
         self.incarnation.get_or_init(|| incarnation);
     }
 
@@ -329,8 +358,8 @@ fn resolve(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (TopicCon
     let set = |kind: i8, name: &str| -> BTreeMap<String, String> {
         image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
     };
-    let (own, broker, all) = (set(2, topic), set(4, &config.node_id.to_string()), set(4, ""));
-    let node = |name: &str| broker.get(name).or_else(|| all.get(name)).or_else(|| config.set.get(name)).cloned();
+    let (own, manager, all) = (set(2, topic), set(4, &config.node_id.to_string()), set(4, ""));
+    let node = |name: &str| manager.get(name).or_else(|| all.get(name)).or_else(|| config.set.get(name)).cloned();
     let mut resolved = TopicConfig::resolve(&node, &own).unwrap_or_else(|why| {
         // Values are checked before they are accepted, so this can only be a value of another version of Kafka.
         tracing::error!(topic, %why, "the topic's configs cannot be read: its defaults apply");

@@ -12,10 +12,15 @@
 //! without one of its name is in a log dir that is missing. It is made anew only to copy another node.
 
 use super::Partitions;
-use super::partition::{Checkpoints, NotMoved, Partition, REST_BYTES_MAX, append_piece};
-use crate::broker::{Broker, broker_config};
-use crate::node::checkpoint;
-use crate::request::throttle::window;
+use super::partition::Checkpoints;
+use super::partition::NotMoved;
+use super::partition::Partition;
+use super::partition::REST_BYTES_MAX;
+use super::partition::append_piece;
+use crate::ReplicaManager;
+use node_context::broker_config;
+use crate::flush::checkpoint;
+use node_context::quota_window;
 use log_dirs::LogDirHandle;
 use parking_lot::Mutex;
 use partition_log::{Deletion, DiskError, Log, LogError, LogOptions, Owner, checkpoint_name, owner};
@@ -44,10 +49,10 @@ type Key = (Uuid, i32);
 
 /// A folder of a copy that the last start of the node, or Kafka, has left.
 #[derive(Clone, Debug)]
-pub(crate) struct Left {
-    pub(crate) tp: TopicPartition,
-    pub(crate) dir: usize,
-    pub(crate) path: PathBuf,
+pub struct Left {
+    pub tp: TopicPartition,
+    pub dir: usize,
+    pub path: PathBuf,
 }
 
 /// A move that was asked for.
@@ -64,11 +69,11 @@ struct Move {
 }
 
 /// A copy as DescribeLogDirs tells of it.
-pub(crate) struct Future {
-    pub(crate) tp: TopicPartition,
-    pub(crate) bytes: u64,
+pub struct Future {
+    pub tp: TopicPartition,
+    pub bytes: u64,
     /// Records that it lacks.
-    pub(crate) lag: i64,
+    pub lag: i64,
 }
 
 /// All moves of the node.
@@ -96,13 +101,13 @@ impl Moves {
     }
 
     /// Whether the moves together are above `replica.alter.log.dirs.io.max.bytes.per.second`, as it is set now.
-    fn is_throttled(&self, broker: &Broker, now: Monotonic) -> bool {
+    fn is_throttled(&self, manager: &ReplicaManager, now: Monotonic) -> bool {
         if self.wanted.lock().is_empty() {
             return false;
         }
-        let limit = broker_config(&broker.config, &broker.image(), "replica.alter.log.dirs.io.max.bytes.per.second");
+        let limit = broker_config(&manager.context.config, &manager.context.image(), "replica.alter.log.dirs.io.max.bytes.per.second");
         let limit = limit.and_then(|limit| limit.parse::<u64>().ok()).unwrap_or(u64::MAX).max(1);
-        !self.copied.lock().excess(now, window(&broker.config, WINDOW_PREFIX), limit as f64).is_zero()
+        !self.copied.lock().excess(now, quota_window(&manager.context.config, WINDOW_PREFIX), limit as f64).is_zero()
     }
 
     /// The move whose turn it is, with its copy.
@@ -129,7 +134,7 @@ impl Moves {
 
 impl Partitions {
     /// Moves a partition to another log dir, instead of where it was to move before.
-    pub(crate) fn want_move(&self, key: Key, partition: &Partition, to: usize) {
+    pub fn want_move(&self, key: Key, partition: &Partition, to: usize) {
         let mut wanted = self.moves.wanted.lock();
         if wanted.get(&key).is_some_and(|known| known.to == to) {
             return;
@@ -156,7 +161,7 @@ impl Partitions {
     }
 
     /// Makes a partition in this log dir when this node gets it.
-    pub(crate) fn prefer(&self, tp: TopicPartition, dir: usize) {
+    pub fn prefer(&self, tp: TopicPartition, dir: usize) {
         let mut preferred = self.moves.preferred.lock();
         if preferred.len() < PREFERRED_MAX {
             preferred.insert(tp, dir);
@@ -174,7 +179,7 @@ impl Partitions {
     }
 
     /// The copies that grow in a log dir.
-    pub(crate) fn futures_in(&self, dir: usize) -> Vec<Future> {
+    pub fn futures_in(&self, dir: usize) -> Vec<Future> {
         let wanted = self.moves.wanted.lock();
         let here = wanted.iter().filter(|(_, one)| one.to == dir);
         let told = here.map(|((id, index), one)| {
@@ -185,10 +190,10 @@ impl Partitions {
     }
 
     /// Copies a piece for one of the moves, or ends it. False when there is nothing to do at the moment.
-    pub(crate) fn go_on_moving(&self, broker: &Broker) -> bool {
-        self.take_up_left(broker);
-        let now = broker.clock.monotonic();
-        if self.moves.is_throttled(broker, now) {
+    pub fn go_on_moving(&self, manager: &ReplicaManager) -> bool {
+        self.take_up_left(manager);
+        let now = manager.context.clock.monotonic();
+        if self.moves.is_throttled(manager, now) {
             return false;
         }
         let Some((key, to, copy, asked)) = self.moves.next(now) else { return false };
@@ -206,7 +211,7 @@ impl Partitions {
             self.stays(key, &partition);
             return true;
         }
-        let turn = Turn { broker, partitions: self, partition, key, to, asked };
+        let turn = Turn { manager, partitions: self, partition, key, to, asked };
         match turn.take(copy) {
             Ok(Some((copy, pause, asked))) => {
                 let mut wanted = self.moves.wanted.lock();
@@ -235,11 +240,11 @@ impl Partitions {
     }
 
     /// Begins the moves anew that a stop or a crash has ended. Their copies may lack what was cut since.
-    fn take_up_left(&self, broker: &Broker) {
+    fn take_up_left(&self, manager: &ReplicaManager) {
         if self.moves.left.lock().is_empty() {
             return;
         }
-        let image = broker.image();
+        let image = manager.context.image();
         let hosted = |left: &Left| {
             let id = image.topics().by_name(&left.tp.topic)?.id();
             Some((id, self.get(id, left.tp.partition.0)?))
@@ -268,7 +273,7 @@ fn discard(copy: Log) {
 
 /// A turn of one move.
 struct Turn<'a> {
-    broker: &'a Broker,
+    manager: &'a ReplicaManager,
     partitions: &'a Partitions,
     partition: Arc<Partition>,
     key: Key,
@@ -281,7 +286,7 @@ type Rest = (Log, i64, Option<Monotonic>);
 
 impl Turn<'_> {
     fn take(&self, copy: Option<Log>) -> Result<Option<Rest>, LogError> {
-        let (wall, now) = (self.broker.clock.wall(), self.broker.clock.monotonic());
+        let (wall, now) = (self.manager.context.clock.wall(), self.manager.context.clock.monotonic());
         let from = copy.as_ref().map(Log::log_end);
         let Ok(piece) = self.partition.read_for_copy(from, PIECE_BYTES) else {
             // Cut, or gone: the next turn begins anew, or ends it.
@@ -298,7 +303,7 @@ impl Turn<'_> {
                 let folder = copy.folder().path();
                 return Err(DiskError::on("copy to", &folder)(std::io::Error::other(refusal.message)).into());
             }
-            let window = window(&self.broker.config, WINDOW_PREFIX);
+            let window = quota_window(&self.manager.context.config, WINDOW_PREFIX);
             self.partitions.moves.copied.lock().record(now, window, piece.bytes.len() as f64);
             // A log that is written to is never copied whole: the rest is small enough to be copied while it waits.
             if !piece.is_last || piece.bytes.len() >= REST_BYTES_MAX {
@@ -343,7 +348,7 @@ impl Turn<'_> {
     }
 
     fn is_assigned(&self) -> bool {
-        let image = self.broker.quorum.borrowed_image();
+        let image = self.manager.context.quorum.borrowed_image();
         let registration = image.topics().by_id(self.key.0).and_then(|topic| topic.partition(self.key.1));
         registration.is_some_and(|known| Some(known.directory_of(self.partitions.node)) == self.directory(self.to))
     }
@@ -366,7 +371,7 @@ impl Turn<'_> {
         self.partitions.moves.arriving.lock().insert(tp.clone(), (to, checkpoints));
         let moved = [checkpoint_name::LOG_START, checkpoint_name::RECOVERY_POINT]
             .into_iter()
-            .try_for_each(|name| checkpoint(self.broker, to, name))
+            .try_for_each(|name| checkpoint(self.manager, to, name))
             .and_then(|()| copy.mark_moved())
             .map_err(LogError::from)
             .map(|()| self.exchange(copy, log_start));
@@ -414,7 +419,7 @@ impl Turn<'_> {
         };
         let of_log = (self.key.0, log_start);
         let (files, delay_ms) =
-            self.partition.move_to((home, handle), copy, of_log, self.broker.clock.wall(), exchange)?;
+            self.partition.move_to((home, handle), copy, of_log, self.manager.context.clock.wall(), exchange)?;
         old.note_gone(tp);
         if let Some(path) = put_away {
             old.deletions.add(Deletion::of_folder(path, files, delay_ms));
@@ -433,16 +438,17 @@ fn future_name(tp: &TopicPartition, unique: Uuid) -> String {
 }
 
 /// Whether a file system takes the name of a copy's folder.
-pub(crate) fn has_short_name(tp: &TopicPartition) -> bool {
+pub fn has_short_name(tp: &TopicPartition) -> bool {
     future_name(tp, Uuid::ZERO).len() <= NAME_BYTES_MAX
 }
 
 /// How long the thread that moves replicas rests when there is nothing to do.
-pub(crate) const REST: Duration = Duration::from_millis(100);
+pub const REST: Duration = Duration::from_millis(100);
 
 #[cfg(test)]
 mod tests {
-    use super::{Move, Moves};
+    use super::Move;
+    use super::Moves;
     use types::{Monotonic, Offset, TopicPartition, Uuid};
 
     #[test]

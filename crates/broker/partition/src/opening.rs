@@ -4,8 +4,10 @@
 //! no commit of another topic has to, and the file system never has much to write down at once.
 
 use super::partition::Partition;
-use super::places::{Away, tell_away};
-use super::{Partitions, Settings};
+use super::placement::Away;
+use super::placement::tell_away;
+use super::Partitions;
+use super::Settings;
 use log_dirs::{Commit, LogDirHandle};
 use metadata::PartitionRegistration;
 use partition_log::{Log, LogConfig, LogError, LogOptions, SyncTicket};

@@ -5,7 +5,7 @@
 
 mod append;
 mod clean;
-mod copy;
+mod follow;
 mod gather;
 mod moved;
 mod read;
@@ -26,27 +26,27 @@ use std::sync::{Arc, Weak};
 use telemetry::{ReplicaMetrics, TopicTraffic};
 use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal, TopicPartition};
 
-pub(crate) use append::{Written, end_batch};
-pub(crate) use copy::Copied;
-pub(crate) use moved::{NotMoved, REST_BYTES_MAX, append_piece};
+pub use append::{Written, end_batch};
+pub use follow::Copied;
+pub use moved::{NotMoved, REST_BYTES_MAX, append_piece};
 pub use read::PartitionView;
-pub(crate) use read::{FoundOffset, ReadOutcome, ReadRequest};
-pub(crate) use replication::Isolation;
-pub(crate) use waiters::{CommitGroup, Signal};
+pub use read::{FoundOffset, ReadOutcome, ReadRequest};
+pub use replication::Isolation;
+pub use waiters::{CommitGroup, Signal};
 
 #[cfg(debug_assertions)]
 thread_local! {
     /// How often this thread has taken the lock of a partition: a request is to do so a few times only.
-    pub(crate) static LOCKED: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
+    pub static LOCKED: std::cell::Cell<u64> = const { std::cell::Cell::new(0) };
 }
 
 /// A partition that this node has a replica of.
-pub(crate) struct Partition {
-    pub(crate) tp: TopicPartition,
+pub struct Partition {
+    pub tp: TopicPartition,
     /// The log dir that it is in. Changes with the log, while its lock is held.
     home: ArcSwap<Home>,
     /// Counts of the topic's records that clients write and read here.
-    pub(crate) traffic: Arc<TopicTraffic>,
+    pub traffic: Arc<TopicTraffic>,
     /// The topic's, read without the lock.
     config: ArcSwap<TopicConfig>,
     /// The cleaner has found damage in the log.
@@ -55,17 +55,17 @@ pub(crate) struct Partition {
 }
 
 /// The log dir that a partition is in.
-pub(crate) struct Home {
+pub struct Home {
     /// Which of the node's it is.
-    pub(crate) dir: usize,
-    pub(crate) committer: Arc<Committer>,
-    pub(crate) flusher: Arc<Flusher>,
+    pub dir: usize,
+    pub committer: Arc<Committer>,
+    pub flusher: Arc<Flusher>,
     /// The room for producers on its disk.
-    pub(crate) room: Arc<Room>,
+    pub room: Arc<Room>,
 }
 
 impl Home {
-    pub(crate) fn new(dir: usize, handle: &LogDirHandle) -> Home {
+    pub fn new(dir: usize, handle: &LogDirHandle) -> Home {
         let LogDirHandle { committer, flusher, room, .. } = handle;
         Home { dir, committer: Arc::clone(committer), flusher: Arc::clone(flusher), room: Arc::clone(room) }
     }
@@ -73,15 +73,15 @@ impl Home {
 
 /// A partition's row in each checkpoint file of its log dir.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Checkpoints {
-    pub(crate) recovery_point: Offset,
-    pub(crate) high_watermark: Offset,
-    pub(crate) log_start: Offset,
-    pub(crate) compacted_to: Offset,
+pub struct Checkpoints {
+    pub recovery_point: Offset,
+    pub high_watermark: Offset,
+    pub log_start: Offset,
+    pub compacted_to: Offset,
 }
 
 /// Is told when a partition's high watermark has moved. Called with no lock held.
-pub(crate) trait Observer: Send + Sync {
+pub trait Observer: Send + Sync {
     /// The high watermark is `offset` now, or more.
     fn high_watermark(&self, offset: Offset);
     /// The partition's log takes nothing more.
@@ -100,7 +100,7 @@ enum Queued {
 
 /// An event that a request, or a follower's copying, waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Event {
+pub enum Event {
     /// Consumers see more.
     Visible,
     /// There are more records: followers copy them before they are visible.
@@ -256,7 +256,7 @@ fn offline(error: &DiskError) -> Refusal {
 }
 
 impl Partition {
-    pub(crate) fn new(
+    pub fn new(
         tp: TopicPartition,
         home: Arc<Home>,
         log: Log,
@@ -292,7 +292,7 @@ impl Partition {
     }
 
     /// The log dir that it is in, as an index of the node's.
-    pub(crate) fn dir(&self) -> usize {
+    pub fn dir(&self) -> usize {
         self.home.load().dir
     }
 
@@ -311,22 +311,22 @@ impl Partition {
     }
 
     /// Tells `observer` from now on, instead of whom it told before.
-    pub(crate) fn observe(&self, observer: Weak<dyn Observer>) {
+    pub fn observe(&self, observer: Weak<dyn Observer>) {
         self.lock().observer = Some(observer);
     }
 
     /// Up to where the log is committed.
-    pub(crate) fn high_watermark(&self) -> Offset {
+    pub fn high_watermark(&self) -> Offset {
         self.lock().replica.high_watermark()
     }
 
     /// The offset that the next record gets.
-    pub(crate) fn log_end(&self) -> Offset {
+    pub fn log_end(&self) -> Offset {
         self.lock().log.log_end()
     }
 
     /// Whether the log holds no record.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         let state = self.lock();
         state.log.log_start() >= state.log.log_end()
     }
@@ -335,12 +335,12 @@ impl Partition {
     ///
     /// # Errors
     /// When they never will be.
-    pub(crate) fn is_committed(&self, awaited: Awaited) -> Result<bool, Refusal> {
+    pub fn is_committed(&self, awaited: Awaited) -> Result<bool, Refusal> {
         self.lock().is_committed(awaited)
     }
 
     /// Takes over what the controller has decided.
-    pub(crate) fn follow(self: &Arc<Self>, now: Monotonic, decision: &Decision, metrics: &ReplicaMetrics) {
+    pub fn follow(self: &Arc<Self>, now: Monotonic, decision: &Decision, metrics: &ReplicaMetrics) {
         let mut state = self.lock();
         let (known, before, in_sync) =
             (state.replica.leader(), state.replica.high_watermark(), state.replica.in_sync());
@@ -377,7 +377,7 @@ impl Partition {
 
     /// Whether it takes no acks=all, because too few replicas are in sync; and the records that its slowest follower
     /// lacks.
-    pub(crate) fn lag(&self) -> (bool, i64) {
+    pub fn lag(&self) -> (bool, i64) {
         let state = self.lock();
         (state.replica.check_in_sync().is_err(), state.replica.lag())
     }
@@ -386,22 +386,22 @@ impl Partition {
     ///
     /// # Errors
     /// NOT_ENOUGH_REPLICAS.
-    pub(crate) fn check_min_isr(&self) -> Result<(), Refusal> {
+    pub fn check_min_isr(&self) -> Result<(), Refusal> {
         self.lock().replica.check_in_sync()
     }
 
     /// How many replicas have to be in sync for acks=all.
-    pub(crate) fn in_sync_min(&self) -> usize {
+    pub fn in_sync_min(&self) -> usize {
         usize::try_from(self.config.load().min_insync_replicas).unwrap_or(1)
     }
 
     /// Whether this node leads the partition.
-    pub(crate) fn leads(&self) -> bool {
+    pub fn leads(&self) -> bool {
         self.lock().replica.leads()
     }
 
     /// The change of the replicas in sync that is due, if this node leads.
-    pub(crate) fn isr_wish(&self, now: Monotonic, lag_max_ms: i64, image: &MetadataImage) -> Option<IsrWish> {
+    pub fn isr_wish(&self, now: Monotonic, lag_max_ms: i64, image: &MetadataImage) -> Option<IsrWish> {
         let serves = |follower: Follower| image.may_be_in_sync(follower.node, follower.broker_epoch);
         let mut state = self.lock();
         let log_start = state.log.log_start();
@@ -410,7 +410,7 @@ impl Partition {
     }
 
     /// The controller has refused to change the replicas in sync.
-    pub(crate) fn on_isr_refused(&self, wish: &IsrWish) {
+    pub fn on_isr_refused(&self, wish: &IsrWish) {
         let mut state = self.lock();
         let before = state.replica.high_watermark();
         state.replica.on_refused(wish.partition_epoch);
@@ -446,7 +446,7 @@ impl Partition {
 
     /// Marks the partition as removed, and tells the requests that wait for it. Returns the files that its log had
     /// open, and for how long they are to be kept, in milliseconds.
-    pub(crate) fn delete(&self) -> (GivenUp, i64) {
+    pub fn delete(&self) -> (GivenUp, i64) {
         let mut state = self.lock();
         state.deleted = true;
         let (files, delay_ms) = (state.log.give_up(), state.log.config().file_delete_delay_ms);
@@ -457,7 +457,7 @@ impl Partition {
     }
 
     /// Fails the partition with its log dir.
-    pub(crate) fn fail(&self, error: &DiskError) {
+    pub fn fail(&self, error: &DiskError) {
         let mut state = self.lock();
         state.log.fail(error.clone());
         let woken = state.all_waiters();
@@ -470,22 +470,22 @@ impl Partition {
     }
 
     /// The leader and its epoch, for clients that asked the wrong node (KIP-951).
-    pub(crate) fn leader(&self) -> (NodeId, LeaderEpoch) {
+    pub fn leader(&self) -> (NodeId, LeaderEpoch) {
         self.lock().replica.leader()
     }
 
     /// The first offset that can be read.
-    pub(crate) fn log_start_offset(&self) -> Offset {
+    pub fn log_start_offset(&self) -> Offset {
         self.lock().log.log_start()
     }
 
     /// Bytes of the log.
-    pub(crate) fn size_bytes(&self) -> u64 {
+    pub fn size_bytes(&self) -> u64 {
         self.lock().log.size_bytes()
     }
 
     /// Its row in each checkpoint file. The log start is the one that is wanted, which counts once it is written.
-    pub(crate) fn checkpoints(&self) -> Checkpoints {
+    pub fn checkpoints(&self) -> Checkpoints {
         let state = self.lock();
         Checkpoints {
             recovery_point: state.log.recovery_point(),
@@ -496,7 +496,7 @@ impl Partition {
     }
 
     /// Lets descriptors of clean segments go.
-    pub(crate) fn release_files(&self) {
+    pub fn release_files(&self) {
         self.lock().log.release_files();
     }
 
@@ -525,7 +525,7 @@ impl Partition {
     }
 
     /// The producers that the log remembers.
-    pub(crate) fn active_producers(&self) -> Vec<ProducerState> {
+    pub fn active_producers(&self) -> Vec<ProducerState> {
         let state = self.lock();
         let producers = state.log.producers().iter().map(|(id, entry)| ProducerState {
             producer_id: id.0,
@@ -609,4 +609,4 @@ impl Commit for Partition {
 }
 
 #[cfg(test)]
-pub(crate) mod tests;
+pub mod tests;

@@ -15,7 +15,10 @@
 //! There is one exception, for a disk that was replaced (R47). A replica that nobody counts on any more is made anew,
 //! and copies the records of its leader ([`Partitions::may_copy_anew`]).
 
-use super::{Found, Left, Missing, Partitions};
+use super::Found;
+use super::Left;
+use super::Missing;
+use super::Partitions;
 use controller::VersionedRecord;
 use log_dirs::LogDirHandle;
 use metadata::{MetadataImage, PartitionRegistration};
@@ -27,18 +30,18 @@ use types::{NodeId, TopicPartition, Uuid};
 
 /// The partitions' folders that a start finds in the log dirs.
 #[derive(Default)]
-pub(crate) struct Folders {
+pub struct Folders {
     /// The first of each name.
-    pub(crate) first: BTreeMap<TopicPartition, Found>,
+    pub first: BTreeMap<TopicPartition, Found>,
     /// Those of a name that another log dir has a folder of, too.
     pub(crate) more: Vec<(TopicPartition, Found)>,
     /// Copies that were to take the place of a log in another log dir.
-    pub(crate) futures: Vec<Left>,
+    pub futures: Vec<Left>,
 }
 
 impl Folders {
     /// Adds the folder of a partition.
-    pub(crate) fn add(&mut self, tp: TopicPartition, found: Found) {
+    pub fn add(&mut self, tp: TopicPartition, found: Found) {
         match self.first.entry(tp) {
             std::collections::btree_map::Entry::Vacant(entry) => drop(entry.insert(found)),
             std::collections::btree_map::Entry::Occupied(entry) => self.more.push((entry.key().clone(), found)),
@@ -53,7 +56,7 @@ pub(super) struct Away(Uuid);
 impl Partitions {
     /// Before the first change is followed: of folders of one name, the one whose topic the metadata knows is the
     /// partition's (R30).
-    pub(crate) fn settle(&self, image: &MetadataImage) {
+    pub fn settle(&self, image: &MetadataImage) {
         let mut found = self.found.lock();
         for (tp, other) in self.twins.lock().iter_mut() {
             let Some((topic, first)) = image.topics().by_name(&tp.topic).zip(found.get_mut(tp)) else { continue };

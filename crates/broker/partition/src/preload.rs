@@ -2,9 +2,9 @@
 //! (`num.recovery.threads.per.data.dir`), those that a crash left before the others. Which of them is opened when
 //! decides nothing.
 
-use super::{Found, Partitions};
-use crate::broker::broker_config;
-use crate::node::environment::Workers;
+use super::Found;
+use super::Partitions;
+use node_context::broker_config;
 use config::NodeConfig;
 use log_dirs::RecoveryProgress;
 use metadata::MetadataImage;
@@ -16,18 +16,25 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use telemetry::Metrics;
 use types::{TopicPartition, Uuid};
 
+/// Does work of a few pieces that the node waits for.
+pub trait Workers: std::fmt::Debug + Send + Sync {
+    /// Calls `work` once with each number below `count`, at the same time or one after another, and returns when all
+    /// calls have.
+    fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync));
+}
+
 /// The log of a folder, and whether the folder says whose it is; `None` for a folder of another topic.
 type Opened = Result<Option<(Log, bool)>, LogError>;
 
 /// The threads that open logs ahead, and the logs that they have opened.
-pub(crate) struct Ahead {
+pub struct Ahead {
     workers: Arc<dyn Workers>,
     progress: Arc<RecoveryProgress>,
     opened: Mutex<BTreeMap<TopicPartition, Opened>>,
 }
 
 impl Ahead {
-    pub(crate) fn new(workers: Arc<dyn Workers>, progress: Arc<RecoveryProgress>) -> Self {
+    pub fn new(workers: Arc<dyn Workers>, progress: Arc<RecoveryProgress>) -> Self {
         Self { workers, progress, opened: Mutex::default() }
     }
 

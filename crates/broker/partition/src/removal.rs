@@ -101,7 +101,7 @@ impl Partitions {
     }
 
     /// The end of the start: folders that belong to no topic of the metadata are put aside, never removed (KIP-858).
-    pub(crate) fn put_strays_aside(&self) {
+    pub fn put_strays_aside(&self) {
         self.dirs_gone.store(false, Ordering::Relaxed);
         let mut renamed = Renamed::default();
         let twins = std::mem::take(&mut *self.twins.lock());

@@ -1,8 +1,10 @@
 //! Deletions in tiered storage: of single copies, of topics that are no more, and of what nobody knows of any more.
 
 use super::Key;
-use super::metadata::leads;
-use super::work::{PAUSE_MAX, Paused, Work};
+use super::metadata_topic::leads;
+use super::work::PAUSE_MAX;
+use super::work::Paused;
+use super::work::Work;
 use client::{Isolation, read_to_end};
 use config::Origin;
 use remote_log::{Census, DeletionState, Event, METADATA_TOPIC, Place, RemoteSegment, SegmentState};
@@ -34,12 +36,12 @@ impl Work {
         }
         self.tiers.store.delete(place, &segment).await.map_err(|fault| fault.to_string())?;
         self.change(place, &segment, SegmentState::DeleteFinished).await?;
-        self.broker.metrics.tiers.deleted_segments.add(1);
+        self.manager.context.metrics.tiers.deleted_segments.add(1);
         Ok(())
     }
 
     async fn change(&self, place: &Place, segment: &RemoteSegment, state: SegmentState) -> Result<(), String> {
-        let (id, broker, at) = (segment.id, self.broker.node_id, self.broker.clock.wall());
+        let (id, broker, at) = (segment.id, self.manager.context.node_id, self.manager.context.clock.wall());
         // Kafka forgets where the objects are when a record does not say it again.
         let custom_metadata = segment.custom_metadata.clone();
         self.write(place, &[Event::Changed { id, broker, at, custom_metadata, state }], None).await
@@ -66,7 +68,7 @@ impl Work {
     pub(super) async fn forget_deleted_topics(&self) {
         let kept_ms = i64::try_from(self.number("thalweg.tiers.deleted.retention.ms")).unwrap_or(i64::MAX);
         for (key, deleted) in self.deleted_partitions() {
-            let is_over = deleted.is_some_and(|at| self.broker.clock.wall().millis_since(at) > kept_ms);
+            let is_over = deleted.is_some_and(|at| self.manager.context.clock.wall().millis_since(at) > kept_ms);
             let done = match deleted {
                 None if kept_ms > 0 => self.mark(key).await,
                 Some(_) if !is_over => continue,
@@ -82,7 +84,7 @@ impl Work {
                 Err(why) => {
                     let until = Instant::now() + PAUSE_MAX;
                     self.paused.borrow_mut().insert(key, Paused { until, time: PAUSE_MAX });
-                    self.broker.metrics.tiers.failures.add(1);
+                    self.manager.context.metrics.tiers.failures.add(1);
                     tracing::warn!(topic_id = %key.0, partition = key.1, %why, "copies of a deleted topic stay for now");
                 }
             }
@@ -100,7 +102,7 @@ impl Work {
     fn deleted_partitions(&self) -> Vec<(Key, Option<Timestamp>)> {
         // This node's metadata may be older than a topic whose first copies it sees.
         let settled_ms = 2 * i64::try_from(self.number("remote.log.manager.task.interval.ms")).unwrap_or(i64::MAX / 2);
-        let (now, image) = (self.broker.clock.wall(), self.broker.image());
+        let (now, image) = (self.manager.context.clock.wall(), self.manager.context.image());
         let origins = image.config_resources(TOPIC).filter_map(|topic| {
             let (_, origin) = image.configs(TOPIC, topic).find(|(name, _)| *name == Origin::CONFIG)?;
             Some(origin.parse::<Origin>().ok()?.topic_id)
@@ -112,7 +114,7 @@ impl Work {
                 && !coming_back.contains(&key.0)
                 && log.segments().all(|segment| now.millis_since(segment.changed) > settled_ms)
                 && known.is_complete(*key)
-                && leads(&self.broker, remote_log::metadata_partition(key.0, key.1, known.partitions))
+                && leads(&self.manager, remote_log::metadata_partition(key.0, key.1, known.partitions))
                 && self.is_due(*key)
         };
         let gone = known.logs.iter().filter(|(key, (_, log))| is_gone(key, log));
@@ -124,7 +126,7 @@ impl Work {
         let mut pause = FIRST_SEARCH;
         loop {
             tokio::time::sleep(std::mem::replace(&mut pause, SEARCH_EVERY)).await;
-            if !leads(&self.broker, 0) {
+            if !leads(&self.manager, 0) {
                 continue;
             }
             match self.remove_orphans().await {

@@ -6,14 +6,14 @@
 //! Copies and reads have a thread each, so that neither waits for the other, and no event loop waits for the store.
 
 mod deletions;
-mod metadata;
+mod metadata_topic;
 mod reads;
 mod state;
 mod undelete;
 mod work;
 
-use crate::broker::Broker;
-use crate::partitions::partition::Partition;
+use partition::ReplicaManager;
+use partition::partition::Partition;
 use config::NodeConfig;
 use parking_lot::Mutex;
 use quota::Bucket;
@@ -26,15 +26,15 @@ use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
 use types::{Monotonic, Offset, Uuid};
 
-pub(crate) use reads::{TieredRecords, Wanted, begin, pause_after_failure, to_send, wait_max};
-pub(crate) use state::StateAfter;
-pub(crate) use work::{OwnCluster, run};
+pub use reads::{TieredRecords, Wanted, begin, pause_after_failure, to_send, wait_max};
+pub use state::StateAfter;
+pub use work::{OwnCluster, run};
 
 /// A partition by its topic's id and its index.
 type Key = (Uuid, i32);
 
 /// Tiered storage of a node.
-pub(crate) struct Tiers {
+pub struct Tiers {
     store: Arc<Store>,
     reader: Arc<Reader>,
     known: Mutex<Known>,
@@ -76,7 +76,7 @@ impl Tiers {
     ///
     /// # Errors
     /// The config that is wrong.
-    pub(crate) fn open(
+    pub fn open(
         config: &NodeConfig,
         objects: Option<Arc<dyn ObjectStore>>,
     ) -> Result<Option<Arc<Tiers>>, String> {
@@ -102,12 +102,12 @@ impl Tiers {
     }
 
     /// Lets consumers be served by the runtime of the calling thread.
-    pub(crate) fn serve_reads(&self) {
+    pub fn serve_reads(&self) {
         self.reads.get_or_init(Handle::current);
     }
 
     /// Bytes of the copies of a partition.
-    pub(crate) fn size_bytes(&self, key: Key) -> u64 {
+    pub fn size_bytes(&self, key: Key) -> u64 {
         let known = self.known.lock();
         let log = known.logs.get(&key).map(|(_, log)| log);
         log.map_or(0, |log| log.segments().map(|segment| u64::from(segment.bytes)).sum())
@@ -129,7 +129,7 @@ impl Tiers {
     }
 
     /// All copies that this node knows of, with their partitions.
-    pub(crate) fn copies_known(&self) -> Vec<(Place, RemoteSegment)> {
+    pub fn copies_known(&self) -> Vec<(Place, RemoteSegment)> {
         let known = self.known.lock();
         let all =
             known.logs.values().flat_map(|(place, log)| log.segments().map(|one| ((**place).clone(), one.clone())));
@@ -147,9 +147,9 @@ impl Tiers {
     }
 
     /// Tells all partitions of this node of which a partition of the metadata speaks.
-    fn tell_all(&self, broker: &Broker, metadata_partition: i32) {
+    fn tell_all(&self, manager: &ReplicaManager, metadata_partition: i32) {
         let count = self.known.lock().partitions;
-        for (key, partition) in broker.partitions.with_keys() {
+        for (key, partition) in manager.partitions.with_keys() {
             if remote_log::metadata_partition(key.0, key.1, count) == metadata_partition {
                 self.tell(key, &partition);
             }

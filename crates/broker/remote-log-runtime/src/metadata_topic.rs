@@ -1,7 +1,7 @@
 //! `__remote_log_metadata` as this node reads and writes it: over connections of its own, as any client.
 
 use super::Tiers;
-use crate::broker::Broker;
+use partition::ReplicaManager;
 use client::{
     Admin, Client, Consumer, ConsumerOptions, Error, Isolation, NewTopic, Producer, ProducerOptions, Start, ToSend,
 };
@@ -33,11 +33,11 @@ pub(super) struct MetadataTopic {
 
 impl MetadataTopic {
     /// Opens the topic, and makes it when there is none.
-    pub(super) async fn open(broker: &Broker, client: &Client) -> Result<MetadataTopic, Error> {
+    pub(super) async fn open(manager: &ReplicaManager, client: &Client) -> Result<MetadataTopic, Error> {
         let partitions = match client.refresh_topic(METADATA_TOPIC, false).await {
             Ok(topic) => topic.partitions.len(),
             Err(error) if error.code() == Some(types::ErrorCode::UnknownTopicOrPartition) => {
-                create(broker, client).await?;
+                create(manager, client).await?;
                 client.refresh_topic(METADATA_TOPIC, false).await?.partitions.len()
             }
             Err(error) => return Err(error),
@@ -103,8 +103,8 @@ impl MetadataTopic {
     }
 }
 
-async fn create(broker: &Broker, client: &Client) -> Result<(), Error> {
-    let Some(tiering) = &broker.config.tiering else { return Ok(()) };
+async fn create(manager: &ReplicaManager, client: &Client) -> Result<(), Error> {
+    let Some(tiering) = &manager.context.config.tiering else { return Ok(()) };
     let configs = [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
     let topic = NewTopic {
         name: METADATA_TOPIC.to_owned(),
@@ -121,13 +121,13 @@ async fn create(broker: &Broker, client: &Client) -> Result<(), Error> {
 }
 
 /// Reads the partitions of the metadata that this node needs, from their beginning on, and folds them in.
-pub(super) async fn follow(broker: Arc<Broker>, tiers: Arc<Tiers>, client: Client, count: i32) {
+pub(super) async fn follow(manager: Arc<ReplicaManager>, tiers: Arc<Tiers>, client: Client, count: i32) {
     tiers.known.lock().partitions = count;
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
     // Where each partition ended when its reading began, until that is reached.
     let mut ends: BTreeMap<i32, i64> = BTreeMap::new();
     loop {
-        if let Err(error) = assign(&broker, &tiers, &client, &mut consumer, count, &mut ends).await {
+        if let Err(error) = assign(&manager, &tiers, &client, &mut consumer, count, &mut ends).await {
             tracing::warn!(%error, "{METADATA_TOPIC} cannot be read, and is tried again");
             tokio::time::sleep(REST).await;
         }
@@ -136,7 +136,7 @@ pub(super) async fn follow(broker: Arc<Broker>, tiers: Arc<Tiers>, client: Clien
             continue;
         }
         match tokio::time::timeout(LOOK, consumer.poll()).await {
-            Ok(Ok(polled)) => polled.iter().for_each(|records| take(&broker, &tiers, records)),
+            Ok(Ok(polled)) => polled.iter().for_each(|records| take(&manager, &tiers, records)),
             Ok(Err(error)) => {
                 tracing::warn!(%error, "{METADATA_TOPIC} cannot be read, and is tried again");
                 tokio::time::sleep(REST).await;
@@ -149,7 +149,7 @@ pub(super) async fn follow(broker: Arc<Broker>, tiers: Arc<Tiers>, client: Clien
         let reached: Vec<i32> = ends.extract_if(.., is_reached).map(|(index, _)| index).collect();
         for index in reached {
             tiers.known.lock().complete.insert(index);
-            tiers.tell_all(&broker, index);
+            tiers.tell_all(&manager, index);
             // Readers wait for this.
             tiers.read_to.send_modify(|_| {});
         }
@@ -159,14 +159,14 @@ pub(super) async fn follow(broker: Arc<Broker>, tiers: Arc<Tiers>, client: Clien
 /// Begins to read what is needed and not read yet. A partition that is needed no more is still read: it costs little,
 /// and would have to be read from its beginning again.
 async fn assign(
-    broker: &Broker,
+    manager: &ReplicaManager,
     tiers: &Tiers,
     client: &Client,
     consumer: &mut Consumer,
     count: i32,
     ends: &mut BTreeMap<i32, i64>,
 ) -> Result<(), Error> {
-    let all = broker.partitions.with_keys();
+    let all = manager.partitions.with_keys();
     let of_tiered = all.iter().filter(|(_, partition)| partition.is_tiered() || partition.gives_tiers_up());
     let mut needed: BTreeSet<i32> =
         of_tiered.map(|((topic, index), _)| remote_log::metadata_partition(*topic, *index, count)).collect();
@@ -191,7 +191,7 @@ async fn assign(
 }
 
 /// Folds records in, and tells the partitions that they are about.
-fn take(broker: &Broker, tiers: &Tiers, records: &client::PartitionRecords) {
+fn take(manager: &ReplicaManager, tiers: &Tiers, records: &client::PartitionRecords) {
     let mut changed = BTreeSet::new();
     let read = records.for_each(&mut |record| {
         match record.value.map(remote_log::decode) {
@@ -215,7 +215,7 @@ fn take(broker: &Broker, tiers: &Tiers, records: &client::PartitionRecords) {
         tracing::error!(%error, "records of {METADATA_TOPIC} are passed over");
     }
     for key in changed {
-        if let Some(partition) = broker.partitions.get(key.0, key.1) {
+        if let Some(partition) = manager.partitions.get(key.0, key.1) {
             tiers.tell(key, &partition);
         }
     }
@@ -225,8 +225,8 @@ fn take(broker: &Broker, tiers: &Tiers, records: &client::PartitionRecords) {
 }
 
 /// Whether this node leads a partition of the metadata.
-pub(super) fn leads(broker: &Broker, index: i32) -> bool {
-    let image = broker.quorum.borrowed_image();
+pub(super) fn leads(manager: &ReplicaManager, index: i32) -> bool {
+    let image = manager.context.quorum.borrowed_image();
     let partition = image.topics().by_name(METADATA_TOPIC).and_then(|topic| topic.partition(index));
-    partition.map_or(NodeId::NONE, |partition| partition.leader) == broker.node_id
+    partition.map_or(NodeId::NONE, |partition| partition.leader) == manager.context.node_id
 }

@@ -1,10 +1,14 @@
 //! Reads of tiered storage for consumers: batches for a Fetch, and records by time for ListOffsets.
 
-use super::{Key, Tiers};
-use crate::broker::{Broker, broker_config};
-use crate::partitions::partition::{FoundOffset, Isolation, Partition};
-use crate::request::answer::FileRange;
-use crate::request::timers::Timers;
+use super::Key;
+use super::Tiers;
+use partition::ReplicaManager;
+use node_context::broker_config;
+use partition::partition::FoundOffset;
+use partition::partition::Isolation;
+use partition::partition::Partition;
+use network::FileRange;
+use network::Timers;
 use network::{HeldSend, SendFile};
 use partition_log::TxnEntry;
 use remote_storage::{Copied, Fault, Records};
@@ -24,21 +28,21 @@ const READ_LIMIT: &str = "remote.log.manager.fetch.max.bytes.per.second";
 const BURST: Duration = Duration::from_millis(50);
 
 /// Records that a consumer asks for, and that are in tiered storage only.
-pub(crate) struct Wanted {
-    pub(crate) partition: Arc<Partition>,
-    pub(crate) offset: Offset,
-    pub(crate) bytes_max: usize,
+pub struct Wanted {
+    pub partition: Arc<Partition>,
+    pub offset: Offset,
+    pub bytes_max: usize,
     /// The first batch comes whole, whatever its size (KIP-74).
-    pub(crate) at_least_one: bool,
-    pub(crate) isolation: Isolation,
+    pub at_least_one: bool,
+    pub isolation: Isolation,
 }
 
 /// Batches of tiered storage. A clone shares their bytes.
 #[derive(Clone, Default)]
-pub(crate) struct TieredRecords {
-    pub(crate) records: Records,
+pub struct TieredRecords {
+    pub records: Records,
     /// For readers of committed records.
-    pub(crate) aborted: Option<Vec<TxnEntry>>,
+    pub aborted: Option<Vec<TxnEntry>>,
 }
 
 /// Records from tiered storage as a part of an answer. The connection sends them from the cache, because copying
@@ -61,7 +65,7 @@ impl SendFile for Brought {
 }
 
 /// A part of the records, to be sent.
-pub(crate) fn to_send(records: Records, from: usize, len: usize) -> FileRange {
+pub fn to_send(records: Records, from: usize, len: usize) -> FileRange {
     FileRange { file: Arc::new(Brought(records)), position: from as u64, len }
 }
 
@@ -75,14 +79,14 @@ fn refusal(fault: &Fault) -> Refusal {
 ///
 /// Reads keep to `remote.log.manager.fetch.max.bytes.per.second` (KIP-956). A read that would have to wait for most of
 /// [`wait_max`] brings no records, so that the limit is not spent on answers that come too late.
-pub(crate) fn begin(broker: &Broker, wanted: Wanted) -> Result<Reading<TieredRecords>, Refusal> {
+pub fn begin(manager: &ReplicaManager, tiers: Option<&Arc<Tiers>>, wanted: Wanted) -> Result<Reading<TieredRecords>, Refusal> {
     let off =
         || Refusal::new(ErrorCode::KafkaStorageError, "the records are in tiered storage, which is off on this node");
-    let tiers = Arc::clone(broker.tiers.as_ref().ok_or_else(off)?);
-    let key = broker.key_of(&wanted.partition.tp)?;
-    let limit = broker_config(&broker.config, &broker.quorum.borrowed_image(), READ_LIMIT);
+    let tiers = Arc::clone(tiers.ok_or_else(off)?);
+    let key = manager.context.key_of(&wanted.partition.tp)?;
+    let limit = broker_config(&manager.context.config, &manager.context.quorum.borrowed_image(), READ_LIMIT);
     let limit = limit.and_then(|limit| limit.parse().ok()).unwrap_or(i64::MAX) as f64;
-    let (turn, wait_max) = (tiers.read_budget.lock().debt(broker.clock.monotonic(), BURST, limit), wait_max(broker));
+    let (turn, wait_max) = (tiers.read_budget.lock().debt(manager.context.clock.monotonic(), BURST, limit), wait_max(manager));
     Arc::clone(&tiers).spawn(async move {
         if !turn.is_zero() {
             tokio::time::sleep(turn.min(wait_max)).await;
@@ -98,20 +102,20 @@ pub(crate) fn begin(broker: &Broker, wanted: Wanted) -> Result<Reading<TieredRec
 
 /// How long a consumer waits for records from there (`remote.fetch.max.wait.ms`). Its next fetch finds them in the
 /// cache.
-pub(crate) fn wait_max(broker: &Broker) -> Duration {
-    let wait = broker_config(&broker.config, &broker.quorum.borrowed_image(), "remote.fetch.max.wait.ms");
+pub fn wait_max(manager: &ReplicaManager) -> Duration {
+    let wait = broker_config(&manager.context.config, &manager.context.quorum.borrowed_image(), "remote.fetch.max.wait.ms");
     Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(500))
 }
 
 /// Holds back an answer that tells of a failed read, up to the request's `deadline`: clients ask again at once.
-pub(crate) async fn pause_after_failure(broker: &Broker, timers: &Timers, deadline: Monotonic) {
-    let left = deadline.since(broker.clock.monotonic()).min(PAUSE_MAX);
+pub async fn pause_after_failure(manager: &ReplicaManager, timers: &Timers, deadline: Monotonic) {
+    let left = deadline.since(manager.context.clock.monotonic()).min(PAUSE_MAX);
     let _is_over: Option<()> = timers.within(left, std::future::pending()).await;
 }
 
 impl Tiers {
     /// Begins to look for the first record at or after `time`; `None` when tiered storage has none.
-    pub(crate) fn begin_search(
+    pub fn begin_search(
         self: &Arc<Self>,
         key: Key,
         partition: Arc<Partition>,
@@ -138,7 +142,7 @@ impl Tiers {
 
     /// Sends records on one of the threads that read the store. These give way to the loops, so that copying
     /// megabytes into a socket holds up no hot consumer. `None` when all cores send already.
-    pub(crate) fn send_aside(&self, send: HeldSend) -> Option<JoinHandle<usize>> {
+    pub fn send_aside(&self, send: HeldSend) -> Option<JoinHandle<usize>> {
         let permit = Arc::clone(&self.senders_max).try_acquire_owned().ok()?;
         Some(self.reads.get()?.spawn_blocking(move || {
             let sent = send();

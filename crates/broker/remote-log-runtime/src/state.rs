@@ -1,6 +1,7 @@
 //! The state of a log at the end of a copy: a replica that has none of the records before goes on from there.
 
-use super::{Key, Tiers};
+use super::Key;
+use super::Tiers;
 use bytes::Bytes;
 use remote_log::layout::IndexKind;
 use remote_log::{Lineage, Place, RemoteLog, SegmentState};
@@ -9,11 +10,11 @@ use std::sync::Arc;
 use types::{ErrorCode, LeaderEpoch, Offset, Refusal, Uuid};
 
 /// The knowledge that a log has of the records before its end.
-pub(crate) struct StateAfter {
+pub struct StateAfter {
     /// Its `leader-epoch-checkpoint`.
-    pub(crate) epochs: Bytes,
+    pub epochs: Bytes,
     /// The snapshot of its producers.
-    pub(crate) producers: Bytes,
+    pub producers: Bytes,
 }
 
 impl Tiers {
@@ -32,7 +33,7 @@ impl Tiers {
     }
 
     /// The finished copies that hold an offset, whichever leader has made them: the newest epoch comes first.
-    pub(crate) fn holding(&self, key: Key, offset: Offset) -> Vec<(Copied, LeaderEpoch)> {
+    pub fn holding(&self, key: Key, offset: Offset) -> Vec<(Copied, LeaderEpoch)> {
         let known = self.known.lock();
         let Some((place, log)) = known.logs.get(&key) else { return Vec::new() };
         let holding = log.holding(offset).filter_map(|segment| {
@@ -45,7 +46,7 @@ impl Tiers {
     }
 
     /// Reads the state at the end of a copy, away from the calling thread.
-    pub(crate) async fn fetch_state(self: &Arc<Self>, copied: Copied) -> Result<StateAfter, Refusal> {
+    pub async fn fetch_state(self: &Arc<Self>, copied: Copied) -> Result<StateAfter, Refusal> {
         let tiers = Arc::clone(self);
         let reading = self.spawn(async move {
             let state = tiers.state_after(&copied).await;

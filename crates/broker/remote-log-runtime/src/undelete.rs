@@ -8,7 +8,7 @@
 
 use super::Key;
 use super::work::Work;
-use crate::partitions::partition::Partition;
+use partition::partition::Partition;
 use config::Origin;
 use remote_log::layout::reference;
 use remote_log::{Blueprint, DeletionState, Event, Place, RemoteSegment, SegmentState};
@@ -34,7 +34,7 @@ impl Work {
         let (mut taken, mut left) = (Vec::new(), Vec::new());
         for copy in copies {
             let change = |state, custom_metadata| {
-                let (broker, at) = (self.broker.node_id, self.broker.clock.wall());
+                let (broker, at) = (self.manager.context.node_id, self.manager.context.clock.wall());
                 Event::Changed { id: copy.id, broker, at, custom_metadata, state }
             };
             if !self.tiers.has_copy(&new, copy.id) {
@@ -44,7 +44,7 @@ impl Work {
                     continue;
                 }
                 let there = reference(&old, &copy);
-                let (broker, changed) = (self.broker.node_id, self.broker.clock.wall());
+                let (broker, changed) = (self.manager.context.node_id, self.manager.context.clock.wall());
                 let custom_metadata = Some(there.clone());
                 let state = SegmentState::CopyStarted;
                 taken.push(Event::Begun(RemoteSegment { broker, changed, custom_metadata, state, ..copy.clone() }));
@@ -58,12 +58,12 @@ impl Work {
     }
 
     pub(super) fn deletion(&self, state: DeletionState) -> Event {
-        Event::Deleted { broker: self.broker.node_id, at: self.broker.clock.wall(), state }
+        Event::Deleted { broker: self.manager.context.node_id, at: self.manager.context.clock.wall(), state }
     }
 
     /// The topic's blueprint, if the records do not say it yet.
     pub(super) fn blueprint_to_tell(&self, place: &Place) -> Option<String> {
-        let image = self.broker.quorum.borrowed_image();
+        let image = self.manager.context.quorum.borrowed_image();
         let topic = image.topics().by_id(place.topic_id)?;
         let first = topic.partition(0)?;
         let configs = image.configs(TOPIC, topic.name()).filter(|(name, _)| *name != Origin::CONFIG);

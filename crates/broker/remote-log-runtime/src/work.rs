@@ -1,9 +1,12 @@
 //! The leader's work: it copies closed segments, deletes copies that are not needed, and moves log starts up.
 
-use super::metadata::{MetadataTopic, follow};
-use super::{Key, Tiers};
-use crate::broker::{Broker, broker_config};
-use crate::partitions::partition::Partition;
+use super::metadata_topic::MetadataTopic;
+use super::metadata_topic::follow;
+use super::Key;
+use super::Tiers;
+use partition::ReplicaManager;
+use node_context::broker_config;
+use partition::partition::Partition;
 use client::{Client, ClientOptions};
 use network::{ChannelOptions, ClientSecurity, Peers};
 use partition_log::{DiskError, SegmentIndexes, SegmentReader};
@@ -30,11 +33,11 @@ pub(super) const PAUSE_MAX: Duration = Duration::from_secs(300);
 const API_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where the node's own cluster is reached, and how.
-pub(crate) struct OwnCluster {
-    pub(crate) bootstrap: String,
-    pub(crate) security: Option<Arc<ClientSecurity>>,
+pub struct OwnCluster {
+    pub bootstrap: String,
+    pub security: Option<Arc<ClientSecurity>>,
     /// The way there that is no socket, in a simulation.
-    pub(crate) peers: Option<Arc<dyn Peers>>,
+    pub peers: Option<Arc<dyn Peers>>,
 }
 
 /// A partition that waits after a failure.
@@ -44,7 +47,7 @@ pub(super) struct Paused {
 }
 
 pub(super) struct Work {
-    pub(super) broker: Arc<Broker>,
+    pub(super) manager: Arc<ReplicaManager>,
     pub(super) tiers: Arc<Tiers>,
     pub(super) client: Client,
     topic: MetadataTopic,
@@ -52,18 +55,18 @@ pub(super) struct Work {
 }
 
 /// Works until it is dropped. Has to run where local tasks can be spawned.
-pub(crate) async fn run(broker: Arc<Broker>, tiers: Arc<Tiers>, cluster: OwnCluster) {
-    let interval = broker.config.number("remote.log.manager.task.interval.ms");
+pub async fn run(manager: Arc<ReplicaManager>, tiers: Arc<Tiers>, cluster: OwnCluster) {
+    let interval = manager.context.config.number("remote.log.manager.task.interval.ms");
     let interval = Duration::from_millis(u64::try_from(interval).unwrap_or(1));
     // Most nodes that may tier topics have none at first.
-    while !broker.partitions.all().iter().any(|partition| partition.is_tiered() || partition.gives_tiers_up())
-        && broker.image().topics().by_name(remote_log::METADATA_TOPIC).is_none()
+    while !manager.partitions.all().iter().any(|partition| partition.is_tiered() || partition.gives_tiers_up())
+        && manager.context.image().topics().by_name(remote_log::METADATA_TOPIC).is_none()
     {
         tokio::time::sleep(RETRY).await;
     }
-    let (client, topic) = open(&broker, &cluster).await;
-    tokio::task::spawn_local(follow(Arc::clone(&broker), Arc::clone(&tiers), client.clone(), topic.partitions()));
-    let work = Rc::new(Work { broker, tiers, client, topic, paused: RefCell::default() });
+    let (client, topic) = open(&manager, &cluster).await;
+    tokio::task::spawn_local(follow(Arc::clone(&manager), Arc::clone(&tiers), client.clone(), topic.partitions()));
+    let work = Rc::new(Work { manager, tiers, client, topic, paused: RefCell::default() });
     tokio::task::spawn_local(Rc::clone(&work).search_for_orphans());
     loop {
         let went_on = work.round().await;
@@ -74,8 +77,8 @@ pub(crate) async fn run(broker: Arc<Broker>, tiers: Arc<Tiers>, cluster: OwnClus
     }
 }
 
-async fn open(broker: &Broker, cluster: &OwnCluster) -> (Client, MetadataTopic) {
-    let client_id = format!("thalweg-tiers-{}", broker.node_id);
+async fn open(manager: &ReplicaManager, cluster: &OwnCluster) -> (Client, MetadataTopic) {
+    let client_id = format!("thalweg-tiers-{}", manager.context.node_id);
     let (security, peers) = (cluster.security.clone(), cluster.peers.clone());
     let channel = ChannelOptions { client_id, security, peers, ..ChannelOptions::default() };
     let options = ClientOptions { channel, api_timeout: API_TIMEOUT };
@@ -83,14 +86,14 @@ async fn open(broker: &Broker, cluster: &OwnCluster) -> (Client, MetadataTopic) 
     loop {
         let opened = async {
             let client = Client::connect(&cluster.bootstrap, options.clone()).await?;
-            let topic = MetadataTopic::open(broker, &client).await?;
+            let topic = MetadataTopic::open(manager, &client).await?;
             Ok::<_, client::Error>((client, topic))
         };
         match opened.await {
             Ok(opened) => return opened,
             Err(error) => {
                 let why = error.to_string();
-                if broker.is_ready() && why != told {
+                if manager.context.is_ready() && why != told {
                     tracing::warn!(%why, "tiered storage waits for {}", remote_log::METADATA_TOPIC);
                     told = why;
                 }
@@ -103,7 +106,7 @@ async fn open(broker: &Broker, cluster: &OwnCluster) -> (Client, MetadataTopic) 
 impl Work {
     /// Looks at every partition once. Returns whether one of them has more to do at once.
     async fn round(self: &Rc<Self>) -> bool {
-        let all = self.broker.partitions.with_keys().into_iter();
+        let all = self.manager.partitions.with_keys().into_iter();
         let due = all.filter(|(key, partition)| {
             (partition.is_tiered() || partition.gives_tiers_up()) && self.is_due(*key) && partition.leads()
         });
@@ -144,7 +147,7 @@ impl Work {
                 let before = self.paused.borrow().get(&key).map(|paused| paused.time);
                 let time = before.map_or(PAUSE_MIN, |time| (2 * time).min(PAUSE_MAX));
                 self.paused.borrow_mut().insert(key, Paused { until: Instant::now() + time, time });
-                self.broker.metrics.tiers.failures.add(1);
+                self.manager.context.metrics.tiers.failures.add(1);
                 tracing::warn!(partition = %partition.tp, %why, again_in_s = time.as_secs(), "tiered storage lags behind");
                 false
             }
@@ -168,7 +171,7 @@ impl Work {
             let known = self.tiers.known.lock();
             let none = remote_log::RemoteLog::default();
             let remote = known.logs.get(&key).map_or(&none, |(_, log)| log);
-            remote_log::plan(self.broker.clock.wall(), self.broker.node_id, &policy, &local, remote)
+            remote_log::plan(self.manager.context.clock.wall(), self.manager.context.node_id, &policy, &local, remote)
         };
         self.carry_out(&place, partition, &local, plan).await
     }
@@ -220,7 +223,7 @@ impl Work {
         if plan.log_start > local.log_start {
             partition.want_start(plan.log_start);
             // On disk first: after a crash the log must not begin with records that are gone.
-            let kept = self.broker.log_dirs[partition.dir()].flusher.want_log_starts().await;
+            let kept = self.manager.log_dirs[partition.dir()].flusher.want_log_starts().await;
             if kept != Ok(true) || partition.log_start_offset() < plan.log_start {
                 return Err(format!("the log start cannot be moved to {}", plan.log_start));
             }
@@ -242,17 +245,17 @@ impl Work {
         local: &LocalLog,
         segment: LocalSegment,
     ) -> Result<bool, String> {
-        let disk = self.broker.log_dirs[partition.dir()].dir.disk();
+        let disk = self.manager.log_dirs[partition.dir()].dir.disk();
         let failed = |error: DiskError| error.to_string();
         let Some(files) = partition.segment_files(segment.first).map_err(failed)? else { return Ok(false) };
         let SegmentIndexes { offsets, times, producers, aborted } = files.read(disk.as_ref()).map_err(failed)?;
         let indexes = Indexes { offsets, times, producers, epochs: files.epochs.into_bytes(), aborted };
-        let now = self.broker.clock.wall();
+        let now = self.manager.context.clock.wall();
         let copy = RemoteSegment {
-            id: Uuid::random(&mut self.broker.secrets.lock()),
+            id: Uuid::random(&mut self.manager.context.secrets.lock()),
             first: segment.first,
             last: segment.last,
-            broker: self.broker.node_id,
+            broker: self.manager.context.node_id,
             max_timestamp: segment.max_timestamp,
             changed: now,
             epochs: local.lineage.between(segment.first, segment.last),
@@ -273,14 +276,14 @@ impl Work {
         }
         let (id, state) = (copy.id, SegmentState::CopyFinished);
         let finished =
-            Event::Changed { id, broker: copy.broker, at: self.broker.clock.wall(), custom_metadata: None, state };
+            Event::Changed { id, broker: copy.broker, at: self.manager.context.clock.wall(), custom_metadata: None, state };
         self.write(place, &[finished], self.blueprint_to_tell(place).as_deref()).await?;
         if !self.tiers.has_copy(place, id) {
             // Its objects would stay for good: the record of their deletion is there already.
             self.tiers.store.delete(place, &copy).await.map_err(|fault| fault.to_string())?;
             return Err("another node has given the copy up meanwhile".to_owned());
         }
-        let metrics = &self.broker.metrics.tiers;
+        let metrics = &self.manager.context.metrics.tiers;
         metrics.copied_segments.add(1);
         metrics.copied_bytes.add(segment.bytes);
         tracing::debug!(partition = %partition.tp, first = %segment.first, last = %segment.last, bytes = segment.bytes, "a segment is copied to tiered storage");
@@ -289,25 +292,25 @@ impl Work {
 
     /// Puts events of a partition on record.
     pub(super) async fn write(&self, place: &Place, events: &[Event], blueprint: Option<&str>) -> Result<(), String> {
-        self.topic.write(&self.tiers, place, events, blueprint, self.broker.clock.wall().0).await
+        self.topic.write(&self.tiers, place, events, blueprint, self.manager.context.clock.wall().0).await
     }
 
     pub(super) fn number(&self, name: &str) -> u64 {
-        let value = broker_config(&self.broker.config, &self.broker.quorum.borrowed_image(), name);
+        let value = broker_config(&self.manager.context.config, &self.manager.context.quorum.borrowed_image(), name);
         value.and_then(|value| value.parse().ok()).unwrap_or(u64::MAX)
     }
 
     fn measure(&self) {
         let (mut bytes, mut waiting) = (0, 0);
-        for (key, partition) in self.broker.partitions.with_keys() {
+        for (key, partition) in self.manager.partitions.with_keys() {
             if let Ok(Some((local, _))) = partition.for_tiers() {
                 bytes += self.tiers.size_bytes(key);
                 let to = partition.tiered_to();
                 waiting += local.segments.iter().filter(|one| one.last >= to).map(|one| one.bytes).sum::<u64>();
             }
         }
-        self.broker.metrics.tiers.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
-        self.broker.metrics.tiers.waiting_bytes.set(i64::try_from(waiting).unwrap_or(i64::MAX));
+        self.manager.context.metrics.tiers.bytes.set(i64::try_from(bytes).unwrap_or(i64::MAX));
+        self.manager.context.metrics.tiers.waiting_bytes.set(i64::try_from(waiting).unwrap_or(i64::MAX));
     }
 }
 
@@ -317,11 +320,5 @@ struct LogFile(SegmentReader);
 impl Source for LogFile {
     fn read_at(&self, position: u64, buffer: &mut [u8]) -> io::Result<usize> {
         self.0.read_at(buffer, position)
-    }
-}
-
-impl Partition {
-    fn tiered_to(&self) -> Offset {
-        self.latest_tiered(types::LeaderEpoch::NONE).map_or(Offset::ZERO, |found| Offset(found.offset + 1))
     }
 }

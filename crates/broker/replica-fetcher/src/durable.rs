@@ -4,9 +4,11 @@
 //! share a thread. So it leaves the sync to the committer when others are busy too, or when the node has a second log
 //! dir, which a hanging disk must not stop.
 
-use crate::broker::Broker;
-use crate::node::sync_round;
-use crate::partitions::partition::{CommitGroup, Partition, Signal};
+use crate::Dependencies;
+use partition::flush::sync_round;
+use partition::partition::CommitGroup;
+use partition::partition::Partition;
+use partition::partition::Signal;
 use log_dirs::Committer;
 use partition_log::SyncTicket;
 use std::cell::Cell;
@@ -23,7 +25,7 @@ const AHEAD_OF_REQUESTS_BYTES_MAX: usize = 3 << 20;
 
 /// Which thread may sync copied records.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Syncs {
+pub enum Syncs {
     /// The copiers' own, too.
     MayBlock,
     /// Only the committers. The simulator cuts their rounds into steps.
@@ -44,9 +46,9 @@ impl Commits {
 
     /// Waits until partitions that are copied from `leader` have nothing left to sync, all in one round of their log
     /// dirs.
-    pub(super) async fn wait(&self, broker: &Broker, leader: NodeId, partitions: &[Arc<Partition>]) {
+    pub(super) async fn wait(&self, deps: &Dependencies, leader: NodeId, partitions: &[Arc<Partition>]) {
         let is_alone = self.last.replace(leader) == leader;
-        wait(broker, partitions, if is_alone { self.syncs } else { Syncs::ByCommitters }).await;
+        wait(deps, partitions, if is_alone { self.syncs } else { Syncs::ByCommitters }).await;
     }
 }
 
@@ -57,7 +59,7 @@ pub(super) fn is_too_far_ahead<'a>(ahead_bytes: usize, mut committers: impl Iter
 }
 
 /// Waits until `partitions` have nothing left to sync.
-pub(super) async fn wait(broker: &Broker, partitions: &[Arc<Partition>], syncs: Syncs) {
+pub(super) async fn wait(deps: &Dependencies, partitions: &[Arc<Partition>], syncs: Syncs) {
     let signal = Arc::new(Signal::default());
     loop {
         let mut group = CommitGroup::default();
@@ -72,9 +74,9 @@ pub(super) async fn wait(broker: &Broker, partitions: &[Arc<Partition>], syncs: 
         if waits == 0 {
             return;
         }
-        match &broker.log_dirs[..] {
+        match &deps.manager.log_dirs[..] {
             [handle] if syncs == Syncs::MayBlock => {
-                let sync = |tickets: &[SyncTicket]| sync_round(handle, &broker.metrics, broker.clock.as_ref(), tickets);
+                let sync = |tickets: &[SyncTicket]| sync_round(handle, &deps.context.metrics, deps.context.clock.as_ref(), tickets);
                 handle.committer.commit_here(group.take(), &sync, &|error| handle.set_offline(error));
             }
             _ => drop(group),

@@ -10,10 +10,14 @@
 
 mod truncate;
 
-use super::durable::{self, Commits, Syncs};
-use super::{Key, Side, address_of};
-use crate::broker::Broker;
-use crate::partitions::partition::{Copied, Partition};
+use super::durable;
+use super::durable::Commits;
+use super::durable::Syncs;
+use super::Key;
+use super::Side;
+use crate::Dependencies;
+use partition::partition::Copied;
+use partition::partition::Partition;
 use network::{Address, Outbound, PeerError, Peers};
 use parking_lot::Mutex;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
@@ -106,7 +110,7 @@ enum Outcome {
 }
 
 pub(super) struct Copier {
-    broker: Arc<Broker>,
+    deps: Arc<Dependencies>,
     leader: NodeId,
     line: Arc<Line>,
     commits: Rc<Commits>,
@@ -121,14 +125,14 @@ pub(super) struct Copier {
 }
 
 impl Copier {
-    pub(super) fn new(broker: Arc<Broker>, leader: NodeId, line: Arc<Line>, commits: Rc<Commits>) -> Self {
+    pub(super) fn new(deps: Arc<Dependencies>, leader: NodeId, line: Arc<Line>, commits: Rc<Commits>) -> Self {
         let (followed, changed, forgotten) = Default::default();
-        Self { broker, leader, line, commits, followed, changed, forgotten, session: (0, 0), ahead_bytes: 0 }
+        Self { deps, leader, line, commits, followed, changed, forgotten, session: (0, 0), ahead_bytes: 0 }
     }
 
     pub(super) async fn run(mut self) {
-        let broker = Arc::clone(&self.broker);
-        let _vital = broker.halt.on_panic("a copier of replicas");
+        let deps = Arc::clone(&self.deps);
+        let _vital = deps.context.halt.on_panic("a copier of replicas");
         loop {
             self.take_changes();
             self.finish_commits().await;
@@ -168,7 +172,7 @@ impl Copier {
             |partition: &&Arc<Partition>| partition.copied().is_some_and(|copied| copied.next < copied.log_end);
         let behind: Vec<Arc<Partition>> = partitions.filter(is_behind).cloned().collect();
         if !behind.is_empty() {
-            self.commits.wait(&self.broker, self.leader, &behind).await;
+            self.commits.wait(&self.deps, self.leader, &behind).await;
         }
     }
 
@@ -177,7 +181,7 @@ impl Copier {
         let partitions = wanted.iter().filter_map(|(key, _)| Some(&self.followed.get(key)?.partition));
         let unsynced: Vec<Arc<Partition>> = partitions.filter(|partition| partition.awaits_sync()).cloned().collect();
         if !unsynced.is_empty() {
-            durable::wait(&self.broker, &unsynced, Syncs::ByCommitters).await;
+            durable::wait(&self.deps, &unsynced, Syncs::ByCommitters).await;
         }
     }
 
@@ -190,11 +194,11 @@ impl Copier {
     fn wanted(&mut self) -> Vec<(Key, Copied)> {
         let now = Instant::now();
         let mut wanted = Vec::new();
-        let (broker, followed, forgotten) = (&self.broker, &mut self.followed, &mut self.forgotten);
+        let (deps, followed, forgotten) = (&self.deps, &mut self.followed, &mut self.forgotten);
         self.changed.retain(|key| {
             let Some(one) = followed.get_mut(key) else { return false };
             if one.paused_until.is_some_and(|until| until <= now) {
-                one.paused_until = throttled(broker, &one.partition).map(|wait| now + wait);
+                one.paused_until = throttled(deps, &one.partition).map(|wait| now + wait);
             }
             if one.paused_until.is_some_and(|until| until > now) {
                 return true;
@@ -228,12 +232,12 @@ impl Copier {
 
     /// One fetch, and what follows from it; false when the session is at an end.
     async fn round(&mut self, wanted: &[(Key, Copied)]) -> bool {
-        let Some(address) = address_of(&self.broker, self.leader) else { return false };
+        let Some(address) = self.deps.context.address_of(self.leader) else { return false };
         let request = self.request(wanted);
         let waits = Duration::from_millis(u64::from(request.max_wait_ms.unsigned_abs())) + PATIENCE;
-        let (peers, line) = (Arc::clone(&self.broker.replicas.peers), Arc::clone(&self.line));
+        let (peers, line) = (Arc::clone(&self.deps.replicas.peers), Arc::clone(&self.line));
         let Ok(asked) = peers.begin(&address, &request, FETCH_VERSION, waits) else { return false };
-        if durable::is_too_far_ahead(self.ahead_bytes, self.broker.log_dirs.iter().map(|dir| &*dir.committer)) {
+        if durable::is_too_far_ahead(self.ahead_bytes, self.deps.manager.log_dirs.iter().map(|dir| &*dir.committer)) {
             self.finish_background_commits(wanted).await;
             self.ahead_bytes = 0;
         }
@@ -264,7 +268,7 @@ impl Copier {
     }
 
     fn request(&mut self, wanted: &[(Key, Copied)]) -> FetchRequest<'static> {
-        let number = |name: &str| i32::try_from(self.broker.config.number(name)).unwrap_or(i32::MAX);
+        let number = |name: &str| i32::try_from(self.deps.context.config.number(name)).unwrap_or(i32::MAX);
         let partition_max_bytes = number("replica.fetch.max.bytes");
         let mut topics: Vec<FetchTopic<'static>> = Vec::new();
         for ((topic_id, index), copied) in wanted {
@@ -292,8 +296,8 @@ impl Copier {
         });
         FetchRequest {
             replica_state: ReplicaState {
-                replica_id: self.broker.node_id.0,
-                replica_epoch: self.broker.epoch.load(Ordering::Acquire),
+                replica_id: self.deps.context.node_id.0,
+                replica_epoch: self.deps.context.epoch.load(Ordering::Acquire),
                 ..ReplicaState::default()
             },
             max_wait_ms: number("replica.fetch.wait.max.ms"),
@@ -358,7 +362,7 @@ impl Copier {
             Records::Null | Records::Spliced(_) => &[],
         };
         let holds_start = BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < asked.log_start);
-        match partition.append_copied(asked.leader_epoch, bytes, high_watermark, log_start, self.broker.clock.wall()) {
+        match partition.append_copied(asked.leader_epoch, bytes, high_watermark, log_start, self.deps.context.clock.wall()) {
             Ok(true) => Some(Outcome::Appended { bytes: bytes.len(), holds_start }),
             Ok(false) => partition.wants_start().then_some(Outcome::Starts),
             Err(refusal) => {
@@ -405,17 +409,17 @@ impl Copier {
         }
         // The next fetch tells the leader where this log starts, which DeleteRecords waits for.
         for dir in starts {
-            let _kept_or_offline = self.broker.log_dirs[dir].flusher.want_log_starts().await;
+            let _kept_or_offline = self.deps.manager.log_dirs[dir].flusher.want_log_starts().await;
         }
     }
 
     /// Leaves a partition alone for as long as the throttle of followers says.
     fn throttle(&mut self, key: Key, partition: &Partition, bytes: usize) {
-        if throttled(&self.broker, partition).is_none() {
+        if throttled(&self.deps, partition).is_none() {
             return;
         }
-        self.broker.replicas.throttle.count(Side::Follower, self.broker.clock.monotonic(), bytes);
-        if let Some(wait) = throttled(&self.broker, partition).filter(|wait| !wait.is_zero()) {
+        self.deps.replicas.throttle.count(Side::Follower, self.deps.context.clock.monotonic(), bytes);
+        if let Some(wait) = throttled(&self.deps, partition).filter(|wait| !wait.is_zero()) {
             self.pause(key, wait);
         }
     }
@@ -440,9 +444,9 @@ impl Copier {
 }
 
 /// How long a throttled partition has to pause, at most [`THROTTLED_MAX`]; `None` when it is not throttled.
-fn throttled(broker: &Broker, partition: &Partition) -> Option<Duration> {
-    let (image, now) = (broker.quorum.borrowed_image(), broker.clock.monotonic());
-    let wait = broker.replicas.throttle.wait(Side::Follower, &image, &partition.tp, broker.node_id, now)?;
+fn throttled(deps: &Dependencies, partition: &Partition) -> Option<Duration> {
+    let (image, now) = (deps.context.quorum.borrowed_image(), deps.context.clock.monotonic());
+    let wait = deps.replicas.throttle.wait(Side::Follower, &image, &partition.tp, deps.context.node_id, now)?;
     Some(wait.min(THROTTLED_MAX))
 }
 

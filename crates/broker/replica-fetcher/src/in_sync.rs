@@ -1,8 +1,8 @@
 //! Asks the controller for other replicas in sync (AlterPartition), for all partitions together that want a change.
 
 use super::Key;
-use crate::broker::Broker;
-use crate::partitions::partition::Partition;
+use crate::Dependencies;
+use partition::partition::Partition;
 use metadata::MetadataImage;
 use parking_lot::Mutex;
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
@@ -25,14 +25,14 @@ type Wishes = BTreeMap<Key, (Arc<Partition>, IsrWish)>;
 
 /// The changes that are to be asked for. One of each partition at most: the next one rests on its outcome.
 #[derive(Default)]
-pub(crate) struct InSync {
+pub struct InSync {
     wishes: Mutex<Wishes>,
     has_some: Notify,
 }
 
 impl InSync {
     /// Asks for a change of the partition's replicas in sync, if one is due.
-    pub(crate) fn look(
+    pub fn look(
         &self,
         key: Key,
         partition: &Arc<Partition>,
@@ -58,16 +58,16 @@ impl InSync {
 }
 
 /// Sends what is wished for, until it is dropped.
-pub(super) async fn run(broker: Arc<Broker>) {
-    let _vital = broker.halt.on_panic("the sender of ISR changes");
-    let in_sync = &broker.replicas.in_sync;
+pub(super) async fn run(deps: Arc<Dependencies>) {
+    let _vital = deps.context.halt.on_panic("the sender of ISR changes");
+    let in_sync = &deps.replicas.in_sync;
     loop {
         let wishes = std::mem::take(&mut *in_sync.wishes.lock());
         if wishes.is_empty() {
             in_sync.has_some.notified().await;
             continue;
         }
-        match broker.controller.ask_wherever(VERSION, &request(&broker, &wishes), TIMEOUT).await {
+        match deps.context.controller.ask_wherever(VERSION, &request(&deps, &wishes), TIMEOUT).await {
             Ok(response) if response.error_code == ErrorCode::None.code() => settle(&wishes, &response),
             Ok(_) | Err(_) => {
                 // Whether it was carried out is not known. Asked again, the controller says so.
@@ -78,13 +78,13 @@ pub(super) async fn run(broker: Arc<Broker>) {
     }
 }
 
-fn request(broker: &Broker, wishes: &Wishes) -> AlterPartitionRequest {
-    let broker_epoch = broker.epoch.load(Ordering::Acquire);
+fn request(deps: &Dependencies, wishes: &Wishes) -> AlterPartitionRequest {
+    let broker_epoch = deps.context.epoch.load(Ordering::Acquire);
     let state = |broker_id: i32, broker_epoch: i64| BrokerState { broker_id, broker_epoch, ..BrokerState::default() };
     let mut topics: Vec<TopicData> = Vec::new();
     for ((topic_id, index), (_, wish)) in wishes {
         let followers = wish.followers.iter().map(|follower| state(follower.node.0, follower.broker_epoch.0));
-        let mut isr: Vec<BrokerState> = followers.chain([state(broker.node_id.0, broker_epoch)]).collect();
+        let mut isr: Vec<BrokerState> = followers.chain([state(deps.context.node_id.0, broker_epoch)]).collect();
         isr.sort_by_key(|state| state.broker_id);
         let data = PartitionData {
             partition_index: *index,
@@ -100,7 +100,7 @@ fn request(broker: &Broker, wishes: &Wishes) -> AlterPartitionRequest {
             }
         }
     }
-    AlterPartitionRequest { broker_id: broker.node_id.0, broker_epoch, topics, ..AlterPartitionRequest::default() }
+    AlterPartitionRequest { broker_id: deps.context.node_id.0, broker_epoch, topics, ..AlterPartitionRequest::default() }
 }
 
 /// A change that was made comes with the metadata, and so does the newer decision that a wish was too late for. One

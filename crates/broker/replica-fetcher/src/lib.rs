@@ -4,15 +4,17 @@
 //! All of it runs on one thread of its own, since nothing of it is answered to a client, and most of it waits: for a
 //! leader's records, and for the disk.
 
-mod copier;
+mod fetcher;
 mod durable;
 mod in_sync;
 mod throttle;
 
-use crate::broker::Broker;
-use crate::partitions::partition::Partition;
+use node_context::NodeContext;
+use partition::ReplicaManager;
+use remote_log_runtime::Tiers;
+use partition::partition::Partition;
 use config::NodeConfig;
-use copier::{Copier, Line};
+use fetcher::{Copier, Line};
 use durable::Commits;
 use in_sync::InSync;
 use metadata::{Changes, MetadataImage};
@@ -24,14 +26,22 @@ use std::sync::Arc;
 use tokio::sync::Notify;
 use types::{NodeId, Uuid};
 
-pub(crate) use durable::Syncs;
-pub(crate) use throttle::{Side, Throttle};
+pub use durable::Syncs;
+pub use throttle::{Side, Throttle};
 
 /// A partition by its topic's id and its index.
 type Key = (Uuid, i32);
 
+/// What the tasks of the replication thread share.
+struct Dependencies {
+    context: Arc<NodeContext>,
+    manager: Arc<ReplicaManager>,
+    replicas: Arc<Replicas>,
+    tiers: Option<Arc<Tiers>>,
+}
+
 /// The replicas that this node copies, and those that it leads.
-pub(crate) struct Replicas {
+pub struct Replicas {
     node: NodeId,
     /// The node that each partition is copied from.
     copied: Mutex<BTreeMap<Key, NodeId>>,
@@ -39,20 +49,20 @@ pub(crate) struct Replicas {
     lines: Mutex<BTreeMap<NodeId, Arc<Line>>>,
     /// A leader was added.
     has_new: Notify,
-    pub(crate) in_sync: InSync,
-    pub(crate) peers: Arc<dyn Peers>,
-    pub(crate) throttle: Throttle,
+    pub in_sync: InSync,
+    pub peers: Arc<dyn Peers>,
+    pub throttle: Throttle,
 }
 
 impl Replicas {
-    pub(crate) fn new(config: &NodeConfig, peers: Arc<dyn Peers>) -> Arc<Self> {
+    pub fn new(config: &NodeConfig, peers: Arc<dyn Peers>) -> Arc<Self> {
         let (copied, lines, has_new, in_sync) = Default::default();
         let (node, throttle) = (NodeId(config.node_id), Throttle::new(config));
         Arc::new(Self { node, copied, lines, has_new, in_sync, peers, throttle })
     }
 
     /// Follows a change of the metadata, after the partitions have.
-    pub(crate) fn publish(
+    pub fn publish(
         &self,
         image: &MetadataImage,
         changes: &Changes,
@@ -103,26 +113,21 @@ impl Replicas {
     }
 
     /// Copies and asks, until it is dropped. Has to run where local tasks can be spawned.
-    pub(crate) async fn run(broker: Arc<Broker>, syncs: Syncs) {
-        let _vital = broker.halt.on_panic("replication");
-        broker.replicas.peers.run_on_this_loop();
-        tokio::task::spawn_local(in_sync::run(Arc::clone(&broker)));
+    pub async fn run(self: Arc<Self>, manager: Arc<ReplicaManager>, tiers: Option<Arc<Tiers>>, syncs: Syncs) {
+        let deps = Arc::new(Dependencies { context: Arc::clone(&manager.context), manager, replicas: self, tiers });
+        let _vital = deps.context.halt.on_panic("replication");
+        deps.replicas.peers.run_on_this_loop();
+        tokio::task::spawn_local(in_sync::run(Arc::clone(&deps)));
         let (mut known, commits) = (BTreeSet::new(), Rc::new(Commits::new(syncs)));
         loop {
-            let lines = broker.replicas.lines.lock().clone();
+            let lines = deps.replicas.lines.lock().clone();
             for (leader, line) in lines {
                 if known.insert(leader) {
-                    tokio::task::spawn_local(Copier::new(Arc::clone(&broker), leader, line, Rc::clone(&commits)).run());
+                    tokio::task::spawn_local(Copier::new(Arc::clone(&deps), leader, line, Rc::clone(&commits)).run());
                 }
             }
-            broker.replicas.has_new.notified().await;
+            deps.replicas.has_new.notified().await;
         }
     }
 }
 
-/// Where another broker is reached by brokers.
-pub(crate) fn address_of(broker: &Broker, node: NodeId) -> Option<Address> {
-    let image = broker.quorum.borrowed_image();
-    let (host, port) = image.broker(node)?.endpoint(&broker.inter_broker_listener)?;
-    Some(Address { host: host.to_owned(), port })
-}

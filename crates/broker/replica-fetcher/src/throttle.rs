@@ -4,8 +4,8 @@
 //! `leader.replication.throttled.rate` and its like are configs of brokers, and topics say which of their replicas they
 //! are for. `kafka-reassign-partitions --throttle` sets both.
 
-use crate::broker::broker_config;
-use crate::request::throttle::window;
+use node_context::broker_config;
+use node_context::quota_window;
 use config::NodeConfig;
 use metadata::MetadataImage;
 use parking_lot::Mutex;
@@ -18,7 +18,7 @@ const TOPIC: i8 = 2;
 
 /// The node's part in a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Side {
+pub enum Side {
     Leader,
     Follower,
 }
@@ -40,7 +40,7 @@ struct Limit {
 }
 
 /// Both throttles of a node.
-pub(crate) struct Throttle {
+pub struct Throttle {
     node: NodeId,
     window: Window,
     leader: Mutex<Limit>,
@@ -48,8 +48,8 @@ pub(crate) struct Throttle {
 }
 
 impl Throttle {
-    pub(crate) fn new(config: &NodeConfig) -> Self {
-        let window = window(config, "replication.");
+    pub fn new(config: &NodeConfig) -> Self {
+        let window = quota_window(config, "replication.");
         Self { node: NodeId(config.node_id), window, leader: Mutex::default(), follower: Mutex::default() }
     }
 
@@ -61,7 +61,7 @@ impl Throttle {
     }
 
     /// Follows the configs of brokers.
-    pub(crate) fn publish(&self, config: &NodeConfig, image: &MetadataImage) {
+    pub fn publish(&self, config: &NodeConfig, image: &MetadataImage) {
         for side in [Side::Leader, Side::Follower] {
             let set = broker_config(config, image, &format!("{}.replication.throttled.rate", side.name()));
             self.of(side).lock().quota = set.and_then(|rate| rate.parse().ok()).filter(|rate| *rate < i64::MAX as f64);
@@ -69,7 +69,7 @@ impl Throttle {
     }
 
     /// How long the copy of a partition to `follower` has to wait; `None` when no throttle is for it.
-    pub(crate) fn wait(
+    pub fn wait(
         &self,
         side: Side,
         image: &MetadataImage,
@@ -86,7 +86,7 @@ impl Throttle {
     }
 
     /// Counts bytes that were copied of a partition whose copy is throttled.
-    pub(crate) fn count(&self, side: Side, now: Monotonic, bytes: usize) {
+    pub fn count(&self, side: Side, now: Monotonic, bytes: usize) {
         self.of(side).lock().rate.record(now, self.window, bytes as f64);
     }
 
@@ -105,7 +105,8 @@ impl Throttle {
 
 #[cfg(test)]
 mod tests {
-    use super::{Side, Throttle};
+    use super::Side;
+    use super::Throttle;
     use config::{NodeConfig, Properties};
     use metadata::{Changes, MetadataImage};
     use protocol::messages::config_record::ConfigRecord;

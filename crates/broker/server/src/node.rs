@@ -2,11 +2,9 @@
 
 mod background;
 mod build;
-mod cleaner;
 mod dirs;
 pub(crate) mod environment;
 mod errands;
-mod flush;
 mod heartbeat;
 mod interval;
 mod lifecycle;
@@ -21,14 +19,14 @@ mod stepped;
 mod threads;
 mod watches;
 
-use crate::broker::Broker;
+use apis::Broker;
 use crate::node::lifecycle::HEARTBEAT_VERSION;
 use crate::node::metrics_http::Observed;
-use crate::request::living;
-use crate::request::schemas::RecordSchemas;
+use apis::request::liveness;
+use apis::request::schemas::RecordSchemas;
 use build::{Built, build};
 use config::NodeConfig;
-use flush::flush_logs;
+use partition::flush::{checkpoint, flush_logs};
 use log_dirs::LogDirHandle;
 use log_dirs::RecoveryProgress;
 use network::{ClientSecurity, ShutdownTrigger};
@@ -46,11 +44,9 @@ use threads::SHORT_TICK;
 use tokio::sync::oneshot;
 use types::{NodeId, Refusal};
 
-pub(crate) use flush::checkpoint;
 
-pub(crate) use build::sync_round;
-pub use environment::{DisabledSafetyChecks, Environment, InTurn, Lanes, Network, TiersOutside, Workers};
-pub(crate) use lifecycle::stage;
+pub use environment::{ Environment, InTurn,  Network, TiersOutside, };
+use node_context::stage;
 pub use services::ServiceHost;
 pub use stepped::{SteppedConnection, SteppedNode};
 
@@ -162,7 +158,7 @@ impl Node {
         node.start_credential_refresh().map_err(StartError::Threads)?;
         let listeners = node.serve(sockets)?;
         // Brokers may join the only voter, if there is a listener for them.
-        if is_cluster || !node.broker.controllers.is_empty() {
+        if is_cluster || !node.broker.context.controllers.is_empty() {
             node.start_quorum(is_cluster)?;
             node.start_replicas().map_err(StartError::Threads)?;
         }
@@ -175,10 +171,10 @@ impl Node {
         // A start reads and opens much that is not kept.
         (environment.release_memory)(true);
         if !is_cluster {
-            node.broker.ready.store(true, Ordering::Release);
+            node.broker.context.ready.store(true, Ordering::Release);
         }
-        let took = node.broker.clock.monotonic().since(started);
-        node.broker.metrics.startup_us.set(i64::try_from(took.as_micros()).unwrap_or(i64::MAX));
+        let took = node.broker.context.clock.monotonic().since(started);
+        node.broker.context.metrics.startup_us.set(i64::try_from(took.as_micros()).unwrap_or(i64::MAX));
         Ok(node)
     }
 
@@ -188,7 +184,7 @@ impl Node {
     /// Never: a node without a listener does not start.
     #[must_use]
     pub fn bound(&self) -> SocketAddr {
-        let is_client = |name: &str| self.broker.config.listener(name).is_some_and(|listener| !listener.is_controller);
+        let is_client = |name: &str| self.broker.context.config.listener(name).is_some_and(|listener| !listener.is_controller);
         let found = self.bound.iter().find(|(name, _)| is_client(name)).or(self.bound.first());
         found.expect("a node has a listener").1
     }
@@ -198,8 +194,8 @@ impl Node {
     /// # Errors
     /// The config that keeps the node from logging in to itself.
     pub fn for_own_clients(&self) -> Result<(String, Option<Arc<ClientSecurity>>), StartError> {
-        let security = crate::authentication::of_own_clients(&self.broker.config);
-        let address = self.service_host().address_of(&self.broker.inter_broker_listener);
+        let security = apis::authentication::of_own_clients(&self.broker.context.config);
+        let address = self.service_host().address_of(&self.broker.context.inter_broker_listener);
         Ok((address, security.map_err(StartError::Configuration)?))
     }
 
@@ -229,7 +225,7 @@ impl Node {
     /// Whether clients are served.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.broker.is_ready()
+        self.broker.context.is_ready()
     }
 
     /// Why the node cannot go on, if so: it has halted, its metadata log failed, or every log dir did.
@@ -242,7 +238,7 @@ impl Node {
     /// then end without stopping or dropping the node: its threads may wait for the one that has panicked.
     #[must_use]
     pub fn has_halted(&self) -> bool {
-        self.broker.halt.reason().is_some()
+        self.broker.context.halt.reason().is_some()
     }
 
     /// Stops the node cleanly: replies in flight are sent, the broker is fenced, logs are closed, and the next start
@@ -251,15 +247,15 @@ impl Node {
     /// # Errors
     /// The first disk error; the next start then recovers.
     pub fn shutdown(mut self) -> Result<(), StartError> {
-        let is_alone = self.broker.quorum.is_alone();
-        let has_others = !is_alone || living::has_others(&self.broker);
-        if has_others && self.broker.config.value("controlled.shutdown.enable") == Some("true") {
+        let is_alone = self.broker.context.quorum.is_alone();
+        let has_others = !is_alone || liveness::has_others(&self.broker);
+        if has_others && self.broker.context.config.value("controlled.shutdown.enable") == Some("true") {
             self.hand_over();
         }
-        self.broker.ready.store(false, Ordering::Release);
+        self.broker.context.ready.store(false, Ordering::Release);
         self.stop_threads();
         // Stopped before it was elected, the only voter has nobody to tell.
-        if is_alone && self.broker.quorum.is_active() {
+        if is_alone && self.broker.context.quorum.is_active() {
             fence(&self.broker)?;
         }
         self.stop_syncing();
@@ -269,34 +265,34 @@ impl Node {
     /// Serves until others lead what this node has led, partitions and quorum, but not for ever.
     fn hand_over(&self) {
         let broker = &self.broker;
-        let began = broker.clock.monotonic();
+        let began = broker.context.clock.monotonic();
         let has_time = || {
-            let time = if broker.quorum.status().leader == NodeId::NONE { ELECTION_MAX } else { HAND_OVER_MAX };
-            broker.clock.monotonic().since(began) < time
+            let time = if broker.context.quorum.status().leader == NodeId::NONE { ELECTION_MAX } else { HAND_OVER_MAX };
+            broker.context.clock.monotonic().since(began) < time
         };
         let waits = |is_done: &dyn Fn() -> bool| {
             while !is_done() && has_time() {
                 let _timed_out = self.stop.1.wait_for(&mut self.stop.0.lock(), SHORT_TICK);
             }
         };
-        let is_serving = broker.stage.swap(stage::LEAVING, Ordering::AcqRel) == stage::SERVING;
-        if is_serving && broker.config.roles.broker {
-            waits(&|| broker.stage.load(Ordering::Acquire) == stage::FREE);
+        let is_serving = broker.context.stage.swap(stage::LEAVING, Ordering::AcqRel) == stage::SERVING;
+        if is_serving && broker.context.config.roles.broker {
+            waits(&|| broker.context.stage.load(Ordering::Acquire) == stage::FREE);
         }
         if has_successor(broker) {
-            broker.quorum.resign();
-            waits(&|| broker.quorum.status().leader != NodeId::NONE);
+            broker.context.quorum.resign();
+            waits(&|| broker.context.quorum.status().leader != NodeId::NONE);
         }
     }
 
     /// The flushers first: what fails in one is told by the committer. The publisher last: it gets what the committers
     /// have committed.
     fn stop_syncing(&mut self) {
-        self.broker.log_dirs.iter().for_each(|handle| handle.flusher.close());
+        self.broker.manager.log_dirs.iter().for_each(|handle| handle.flusher.close());
         self.flushers.drain(..).for_each(join);
-        self.broker.log_dirs.iter().for_each(|handle| handle.committer.close());
+        self.broker.manager.log_dirs.iter().for_each(|handle| handle.committer.close());
         self.committers.drain(..).for_each(join);
-        self.broker.quorum.close_publisher();
+        self.broker.context.quorum.close_publisher();
         self.publisher.take().into_iter().for_each(join);
     }
 
@@ -313,19 +309,19 @@ impl Node {
         }
         // Members that wait for a rebalance are told to look for another coordinator, so that they hold up no
         // connection.
-        self.broker.groups.shut_down();
-        self.broker.transactions.shut_down();
-        self.broker.share_states.shut_down();
-        self.broker.driver.close();
+        self.broker.coordinators.groups.shut_down();
+        self.broker.coordinators.transactions.shut_down();
+        self.broker.coordinators.share_states.shut_down();
+        self.broker.coordinators.driver.close();
         self.coordinators.take().into_iter().for_each(join);
         if let Some(trigger) = self.trigger.take() {
             trigger.begin(GRACE);
             self.loops.drain(..).for_each(join);
         }
         drop(self.end_of_replicas.take());
-        self.broker.quorum.close_turns();
+        self.broker.context.quorum.close_turns();
         self.cluster.drain(..).for_each(join);
-        self.broker.cold_reads.close();
+        self.broker.manager.cold_reads.close();
         self.cold_readers.drain(..).for_each(join);
         drop(self.observation.take());
         *self.stop.0.lock() = true;
@@ -342,21 +338,21 @@ impl Drop for Node {
         self.stop_threads();
         self.stop_syncing();
         // A start that failed half-way has committers without a thread.
-        self.broker.log_dirs.iter().for_each(LogDirHandle::abandon);
+        self.broker.manager.log_dirs.iter().for_each(LogDirHandle::abandon);
     }
 }
 
 /// Whether this node leads the quorum, and another voter could.
 fn has_successor(broker: &Broker) -> bool {
-    broker.quorum.is_active() && !broker.quorum.is_alone()
+    broker.context.quorum.is_active() && !broker.context.quorum.is_alone()
 }
 
 /// Why a node cannot go on, if so.
 fn failed(broker: &Broker) -> Option<String> {
-    if let Some(error) = broker.quorum.failed() {
+    if let Some(error) = broker.context.quorum.failed() {
         return Some(format!("the metadata log failed: {error}"));
     }
-    broker.halt.reason().or_else(|| without_logs(&broker.config, &broker.log_dirs))
+    broker.context.halt.reason().or_else(|| without_logs(&broker.context.config, &broker.manager.log_dirs))
 }
 
 /// Says so when every dir for logs has failed: a metadata dir beside them holds no partition.
@@ -367,21 +363,21 @@ fn without_logs(config: &NodeConfig, handles: &[LogDirHandle]) -> Option<String>
 
 /// Says that the broker stops, so that nothing is sent to it any more.
 fn fence(broker: &Broker) -> Result<(), StartError> {
-    if !broker.config.roles.broker {
+    if !broker.context.config.roles.broker {
         return Ok(());
     }
-    let request = BrokerHeartbeatRequest { want_shut_down: true, ..broker.heartbeat(&[]) };
-    Ok(broker.controller.ask_and_sync(HEARTBEAT_VERSION, &request).map(drop)?)
+    let request = BrokerHeartbeatRequest { want_shut_down: true, ..broker.manager.heartbeat(&[]) };
+    Ok(broker.context.controller.ask_and_sync(HEARTBEAT_VERSION, &request).map(drop)?)
 }
 
 /// Closes the logs and writes what makes the next start a clean one. Nothing else runs in the node any more.
 fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
-    if let Some(reason) = broker.halt.reason() {
+    if let Some(reason) = broker.context.halt.reason() {
         return Err(StartError::Halted(reason));
     }
     let mut failed = None;
     let mut is_clean = Vec::new();
-    for (at, handle) in broker.log_dirs.iter().enumerate() {
+    for (at, handle) in broker.manager.log_dirs.iter().enumerate() {
         // A dir that failed stays as it is: its next start needs what is in it.
         let closed = if handle.is_offline() { Ok(()) } else { close_logs(broker, at, handle) };
         is_clean.push(closed.is_ok());
@@ -389,17 +385,17 @@ fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
             failed.get_or_insert(error);
         }
     }
-    broker.quorum.close()?;
-    let broker_epoch = broker.epoch.load(Ordering::Acquire);
-    for (at, (handle, is_clean)) in broker.log_dirs.iter().zip(is_clean).enumerate() {
+    broker.context.quorum.close()?;
+    let broker_epoch = broker.context.epoch.load(Ordering::Acquire);
+    for (at, (handle, is_clean)) in broker.manager.log_dirs.iter().zip(is_clean).enumerate() {
         // A log that a crash left and that could not be opened since is not to be taken for closed.
         if is_clean
             && !handle.is_offline()
             && handle.write_ahead.check().is_ok()
-            && !broker.partitions.has_unrecovered(at)
+            && !broker.manager.partitions.has_unrecovered(at)
         {
             for name in [checkpoint_name::RECOVERY_POINT, checkpoint_name::HIGH_WATERMARK, checkpoint_name::LOG_START] {
-                checkpoint(broker, at, name)?;
+                checkpoint(&broker.manager, at, name)?;
             }
             handle.dir.mark_clean(CleanShutdown { broker_epoch })?;
         }
@@ -410,7 +406,7 @@ fn close(broker: &Arc<Broker>) -> Result<(), StartError> {
 /// Closes the logs of one log dir with one sync for all of them. Nothing is in its write-ahead file then that is not in
 /// them.
 fn close_logs(broker: &Broker, at: usize, handle: &LogDirHandle) -> Result<(), partition_log::DiskError> {
-    flush_logs(broker, at, true)?;
+    flush_logs(&broker.manager, at, true)?;
     handle.write_ahead.remove()
 }
 

@@ -22,6 +22,7 @@ mod reply_memory;
 mod request_memory;
 mod service;
 mod shutdown;
+mod timers;
 mod tls;
 mod transport;
 
@@ -38,8 +39,9 @@ pub use quotas::{ConnectionQuotas, QuotaLimits};
 pub use reply_memory::ReplyMemory;
 pub use request_memory::RequestMemory;
 pub use service::{
-    ClientSoftware, ConnContext, FilePiece, HeldSend, Mute, NoObserver, Observer, Outgoing, Peer, Reply, SendFile,
+    ClientSoftware, ConnContext, FilePiece, FileRange, HeldSend, Mute, NoObserver, Observer, Outgoing, Peer, Reply, SendFile,
     Service, Undecided, Warming,
 };
 pub use shutdown::{Shutdown, ShutdownTrigger};
+pub use timers::Timers;
 pub use tls::{ClientAuth, TlsClient, TlsServer, TlsSettings, TlsSocket};

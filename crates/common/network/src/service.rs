@@ -200,6 +200,17 @@ impl Outgoing {
     }
 }
 
+/// A range of a file that holds record batches for a response.
+#[derive(Debug)]
+pub struct FileRange {
+    /// The file.
+    pub file: Arc<dyn SendFile>,
+    /// The position of the first byte.
+    pub position: u64,
+    /// The length in bytes.
+    pub len: usize,
+}
+
 /// A range of a file that belongs into a frame.
 #[derive(Debug)]
 pub struct FilePiece {

@@ -16,13 +16,13 @@ const KEPT_MAX: usize = 64;
 
 /// The timers of one loop. All waits have to be polled within the same runtime.
 #[derive(Debug, Default)]
-pub(crate) struct Timers {
+pub struct Timers {
     kept: RefCell<Vec<Pin<Box<Sleep>>>>,
 }
 
 impl Timers {
     /// Waits for `event`, but at most for `time`; `None` when that came first.
-    pub(crate) async fn within<T>(&self, time: Duration, event: impl Future<Output = T>) -> Option<T> {
+    pub async fn within<T>(&self, time: Duration, event: impl Future<Output = T>) -> Option<T> {
         let deadline = Instant::now() + time;
         let mut event = pin!(event);
         let mut timer = None;

@@ -6,7 +6,7 @@
 use crate::api;
 use crate::api::refusals;
 use crate::authentication::login;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::answer::ReplyTo;
 use crate::request::caller::Caller;
 use crate::request::session::Session;
@@ -37,18 +37,18 @@ pub fn served_apis() -> Vec<(ApiKey, RangeInclusive<i16>)> {
 }
 
 /// Whether `key` is served on a listener of this kind.
-pub(crate) fn is_served_on(key: ApiKey, controller_listener: bool) -> bool {
+pub fn is_served_on(key: ApiKey, controller_listener: bool) -> bool {
     let belongs = if controller_listener { key.on_controller() } else { key.on_broker() };
     belongs && handler(key).is_some()
 }
 
 /// The versions of `key` that are served: all of Kafka's stable ones.
-pub(crate) fn served_versions(key: ApiKey) -> Option<RangeInclusive<i16>> {
+pub fn served_versions(key: ApiKey) -> Option<RangeInclusive<i16>> {
     key.stable_versions()
 }
 
 /// Answers one request frame (without its length prefix) that came at `now`.
-pub(crate) fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &[u8], now: Monotonic) -> Reply {
+pub fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &[u8], now: Monotonic) -> Reply {
     if cx.session.login().is_some_and(|login| login.takes_bare_messages()) {
         return login::bare_message(broker, cx, bytes);
     }
@@ -77,7 +77,7 @@ pub(crate) fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &
         }
         return Reply::Close(format!("{} version {} is not served", key.name(), header.version));
     }
-    if !broker.has_begun() && !cx.session.is_on_controller_listener() {
+    if !broker.context.has_begun() && !cx.session.is_on_controller_listener() {
         return Reply::Close("the broker does not serve yet: it has not caught up with its cluster".to_owned());
     }
     let caller = cx.session.caller(header.client_id.as_deref(), to).followed(cx.is_followed);
@@ -85,7 +85,7 @@ pub(crate) fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &
 }
 
 /// Answers the request in another broker's envelope; `body` follows its header.
-pub(crate) fn serve(broker: &Arc<Broker>, caller: &Caller, body: &mut Reader<'_>) -> Reply {
+pub fn serve(broker: &Arc<Broker>, caller: &Caller, body: &mut Reader<'_>) -> Reply {
     match handler(caller.key()).filter(|_| is_served_on(caller.key(), true)) {
         Some(handler) => handler(broker, caller, None, body).unwrap_or_else(|reply| reply),
         None => Reply::Close(format!("{} is not served", caller.key().name())),

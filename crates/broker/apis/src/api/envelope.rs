@@ -2,9 +2,13 @@
 //! client's rights. The broker itself needs CLUSTER_ACTION for it, or anybody could speak for a super user (S43).
 
 use crate::api::dispatch;
-use crate::broker::Broker;
-use crate::request::answer::{ReplyTo, awaited};
-use crate::request::caller::{Caller, Identity, Principal, Proof};
+use crate::Broker;
+use crate::request::answer::ReplyTo;
+use crate::request::answer::awaited;
+use crate::request::caller::Caller;
+use crate::request::caller::Identity;
+use crate::request::caller::Principal;
+use crate::request::caller::Proof;
 use network::Reply;
 use protocol::messages::default_principal_data::DefaultPrincipalData;
 use protocol::messages::envelope_request::EnvelopeRequest;
@@ -69,7 +73,7 @@ pub(crate) fn unseal<R: Request>(version: i16, answer: &EnvelopeResponse<'_>) ->
     response.map(R::owned).map_err(unreadable)
 }
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) -> Reply {
     match open(broker, caller, request) {
         Ok(reply) => {
             let caller = caller.clone();
@@ -85,7 +89,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRe
 
 /// Carries out the request in an envelope.
 fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) -> Result<Reply, Refusal> {
-    if !broker.controller.is_here() {
+    if !broker.context.controller.is_here() {
         return Err(Refusal::new(ErrorCode::NotController, "this node's controller is not the active one"));
     }
     let invalid = |why: &'static str| Refusal::new(ErrorCode::InvalidRequest, why);

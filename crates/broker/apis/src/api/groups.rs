@@ -7,7 +7,7 @@ pub(crate) mod delete_groups;
 pub(crate) mod describe;
 pub(crate) mod describe_groups;
 pub(crate) mod find_coordinator;
-pub(crate) mod heartbeat;
+pub mod heartbeat;
 pub(crate) mod join_group;
 pub(crate) mod leave_group;
 pub(crate) mod list_groups;
@@ -20,9 +20,10 @@ pub(crate) mod streams_topology_description;
 pub(crate) mod sync_group;
 pub(crate) mod txn_offset_commit;
 
-use crate::broker::Broker;
-use crate::coordinators::{Answer, GroupCoordinator};
-use crate::partitions::partition::Partition;
+use crate::Broker;
+use coordinator_runtime::coordinators::Answer;
+use coordinator_runtime::coordinators::GroupCoordinator;
+use partition::partition::Partition;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Effects;
@@ -40,7 +41,7 @@ pub(super) type Outcome = Result<group_coordinator::Reply, Refusal>;
 
 /// Whether groups of KIP-848 are served: the cluster has finalized them, and the node's file does not leave them out.
 fn consumer_protocol(broker: &Broker) -> Result<(), Refusal> {
-    if broker.group_protocols.consumer && broker.image().feature(metadata::GROUP_VERSION) >= 1 {
+    if broker.coordinators.group_protocols.consumer && broker.context.image().feature(metadata::GROUP_VERSION) >= 1 {
         return Ok(());
     }
     let why = "the consumer protocol needs group.version 1, and consumer in group.coordinator.rebalance.protocols";
@@ -65,7 +66,7 @@ pub(super) fn split<'a>(
 
 /// The same for groups of KIP-1071.
 fn streams_protocol(broker: &Broker) -> Result<(), Refusal> {
-    if broker.group_protocols.streams && broker.image().feature(metadata::STREAMS_VERSION) >= 1 {
+    if broker.coordinators.group_protocols.streams && broker.context.image().feature(metadata::STREAMS_VERSION) >= 1 {
         return Ok(());
     }
     let why = "the streams protocol needs streams.version 1, and streams in group.coordinator.rebalance.protocols";
@@ -134,12 +135,12 @@ fn decided(
     group: &str,
     decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
 ) -> Result<Outcome, Answer<Groups>> {
-    let asked = GroupCoordinator::shard_of(&broker.image(), group).and_then(|index| {
+    let asked = GroupCoordinator::shard_of(&broker.context.image(), group).and_then(|index| {
         let check = |partition: &Partition| check_writable(caller, partition);
         let decide = |groups: &mut Groups, now, ticket, effects: &mut Effects<Groups>, ()| {
             decide(groups, caller.in_group(now, ticket), effects);
         };
-        broker.groups.ask_if(index, check, decide, None)
+        broker.coordinators.groups.ask_if(index, check, decide, None)
     });
     match asked {
         Ok(mut answer) => match answer.try_recv() {
@@ -179,7 +180,7 @@ pub(super) fn ask_shards<'a, T: 'static>(
     parts: fn(group_coordinator::Reply) -> Option<Vec<T>>,
     failed: fn(&str, ErrorCode) -> T,
 ) -> Pin<Box<dyn Future<Output = Vec<T>>>> {
-    let image = broker.image();
+    let image = broker.context.image();
     let (mut shards, mut said): (BTreeMap<i32, Vec<&str>>, Vec<T>) = Default::default();
     for id in ids {
         match GroupCoordinator::shard_of(&image, id) {
@@ -188,7 +189,7 @@ pub(super) fn ask_shards<'a, T: 'static>(
         }
     }
     let ask = |(index, ids): (i32, Vec<&str>)| {
-        let answer = broker.groups.ask(index, |groups, now, ticket, effects| {
+        let answer = broker.coordinators.groups.ask(index, |groups, now, ticket, effects| {
             decide(groups, caller.in_group(now, ticket), &ids, effects);
         });
         (ids.into_iter().map(str::to_owned).collect::<Vec<_>>(), answer)

@@ -1,6 +1,6 @@
 //! APIs that the nodes of a cluster call of each other, on the listener for controllers.
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
 use network::Reply;
@@ -36,7 +36,7 @@ where
 {
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     let mut deciding = Box::pin(async move {
-        let decided = broker.controller.ask(caller.version(), &request).await;
+        let decided = broker.context.controller.ask(caller.version(), &request).await;
         reply_when_committed(broker, caller, request, decided)
     });
     // While the controller is busy, later requests of the connection wait, so that all are decided in order.
@@ -47,8 +47,8 @@ where
 }
 
 /// BrokerHeartbeat (KIP-631).
-pub(crate) fn heartbeat(broker: &Arc<Broker>, caller: &Caller, request: BrokerHeartbeatRequest) -> Reply {
-    match broker.controller.receive_heartbeat(&request) {
+pub fn heartbeat(broker: &Arc<Broker>, caller: &Caller, request: BrokerHeartbeatRequest) -> Reply {
+    match broker.context.controller.receive_heartbeat(&request) {
         Some(response) => caller.now(&response),
         None => decide(broker, caller, request),
     }
@@ -67,7 +67,7 @@ where
     Reply::Later(Box::pin(async move {
         let outcome = match decided {
             Ok((reply, decided)) => {
-                let committed = tokio::time::timeout(COMMIT_PATIENCE, broker.controller.committed(decided)).await;
+                let committed = tokio::time::timeout(COMMIT_PATIENCE, broker.context.controller.committed(decided)).await;
                 let late = || Refusal::new(ErrorCode::RequestTimedOut, "no majority of the quorum has it yet");
                 committed.unwrap_or_else(|_| Err(late())).map(|()| reply)
             }
@@ -79,7 +79,7 @@ where
 
 /// Vote (KIP-595, KIP-996).
 pub(crate) fn vote(broker: &Arc<Broker>, caller: &Caller, request: &VoteRequest<'_>) -> Reply {
-    let (answer, broker, caller) = (broker.quorum.vote(request), Arc::clone(broker), caller.clone());
+    let (answer, broker, caller) = (broker.context.quorum.vote(request), Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
         let mut answer = answer.await;
         if caller.version() >= 1 {
@@ -100,7 +100,7 @@ pub(crate) fn begin_quorum_epoch(
     caller: &Caller,
     request: &BeginQuorumEpochRequest<'_>,
 ) -> Reply {
-    let (answer, broker, caller) = (broker.quorum.begin_quorum_epoch(request), Arc::clone(broker), caller.clone());
+    let (answer, broker, caller) = (broker.context.quorum.begin_quorum_epoch(request), Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
         let mut answer = answer.await;
         if caller.version() >= 1 {
@@ -117,7 +117,7 @@ pub(crate) fn begin_quorum_epoch(
 
 /// EndQuorumEpoch.
 pub(crate) fn end_quorum_epoch(broker: &Arc<Broker>, caller: &Caller, request: &EndQuorumEpochRequest<'_>) -> Reply {
-    let (answer, broker, caller) = (broker.quorum.end_quorum_epoch(request), Arc::clone(broker), caller.clone());
+    let (answer, broker, caller) = (broker.context.quorum.end_quorum_epoch(request), Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
         let mut answer = answer.await;
         if caller.version() >= 1 {
@@ -133,8 +133,8 @@ pub(crate) fn end_quorum_epoch(broker: &Arc<Broker>, caller: &Caller, request: &
 }
 
 /// Fetch of the metadata log.
-pub(crate) fn fetch(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
-    let answer = broker.quorum.fetch(request, caller.version() >= IDS_SINCE);
+pub fn fetch(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
+    let answer = broker.context.quorum.fetch(request, caller.version() >= IDS_SINCE);
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
         let mut answer = answer.await;
@@ -153,7 +153,7 @@ pub(crate) fn fetch(broker: &Arc<Broker>, caller: &Caller, request: &FetchReques
 /// FetchSnapshot (KIP-630).
 pub(crate) fn fetch_snapshot(broker: &Arc<Broker>, caller: &Caller, request: FetchSnapshotRequest<'_>) -> Reply {
     let (answer, broker, caller) =
-        (broker.quorum.fetch_snapshot(request.into_owned()), Arc::clone(broker), caller.clone());
+        (broker.context.quorum.fetch_snapshot(request.into_owned()), Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
         let mut answer = answer.await;
         if caller.version() >= 1 {
@@ -170,6 +170,6 @@ pub(crate) fn fetch_snapshot(broker: &Arc<Broker>, caller: &Caller, request: Fet
 
 /// Where the quorum's leader is, in the form of a message.
 fn leader<T>(broker: &Broker, make: impl FnOnce(i32, std::borrow::Cow<'static, str>, u16) -> T) -> Vec<T> {
-    let known = broker.quorum.leader_endpoint();
+    let known = broker.context.quorum.leader_endpoint();
     known.map(|(node, host, port)| make(node.0, host, port)).into_iter().collect()
 }

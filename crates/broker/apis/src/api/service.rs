@@ -1,9 +1,11 @@
 //! The node as the connections of one event loop see it.
 
 use crate::api::dispatch;
-use crate::broker::Broker;
-use crate::request::caller::{Principal, Proof};
-use crate::request::session::{LoopShared, Session};
+use crate::Broker;
+use crate::request::caller::Principal;
+use crate::request::caller::Proof;
+use crate::request::session::LoopShared;
+use crate::request::session::Session;
 use crate::request::throttle::Charge;
 use network::{ConnContext, Observer, Peer, Reply, SendFile, Service, Warming};
 use protocol::ApiKey;
@@ -14,14 +16,14 @@ use telemetry::Metrics;
 use types::Monotonic;
 
 /// One per loop.
-pub(crate) struct NodeService {
+pub struct NodeService {
     broker: Arc<Broker>,
     of_loop: Rc<LoopShared>,
 }
 
 impl NodeService {
-    pub(crate) fn new(broker: Arc<Broker>) -> Self {
-        Self { of_loop: Rc::new(LoopShared::new(Arc::clone(&broker.rights))), broker }
+    pub fn new(broker: Arc<Broker>) -> Self {
+        Self { of_loop: Rc::new(LoopShared::new(Arc::clone(&broker.rights), Arc::clone(&broker.throttle))), broker }
     }
 }
 
@@ -29,7 +31,7 @@ impl Service for NodeService {
     type Session = Session;
 
     fn connected(&self, peer: &Peer) -> Session {
-        let is_controller = self.broker.config.listener(&peer.listener).is_some_and(|listener| listener.is_controller);
+        let is_controller = self.broker.context.config.listener(&peer.listener).is_some_and(|listener| listener.is_controller);
         let mut session =
             Session::new(Arc::clone(&peer.listener), is_controller, peer.remote.ip(), Rc::clone(&self.of_loop));
         let authentication = &self.broker.authentication;
@@ -54,7 +56,7 @@ impl Service for NodeService {
     }
 
     fn call(&self, cx: &mut ConnContext<Session>, frame: &[u8]) -> Reply {
-        let started = self.broker.clock.monotonic();
+        let started = self.broker.context.clock.monotonic();
         let key = frame.first_chunk::<2>().and_then(|key| ApiKey::from_code(i16::from_be_bytes(*key)));
         let mut reply = dispatch::call(&self.broker, cx, frame, started);
         if let Some(key) = key.filter(|_| self.broker.throttle.is_on() && !cx.session.is_on_controller_listener()) {
@@ -64,7 +66,7 @@ impl Service for NodeService {
                 mute: cx.mute.clone(),
                 key,
                 for_produced: Duration::ZERO,
-                work: self.broker.clock.monotonic().since(started),
+                work: self.broker.context.clock.monotonic().since(started),
             };
             if key == ApiKey::Produce {
                 charge.count_produced(started, frame.len());
@@ -75,7 +77,7 @@ impl Service for NodeService {
     }
 
     fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<Warming> {
-        if file.is_in_memory(position, len) { None } else { self.broker.cold_reads.bring(file, position, len) }
+        if file.is_in_memory(position, len) { None } else { self.broker.manager.cold_reads.bring(file, position, len) }
     }
 
     fn aside(&self, send: network::HeldSend) -> Option<tokio::task::JoinHandle<usize>> {
@@ -86,7 +88,7 @@ impl Service for NodeService {
 /// Counts the request once it is answered: its API, and when it came.
 fn measured(broker: &Arc<Broker>, (key, started): (Option<i16>, Monotonic), reply: Reply) -> Reply {
     let count = move |broker: &Broker, failed: bool| {
-        broker.metrics.request(key, broker.clock.monotonic().since(started), failed);
+        broker.context.metrics.request(key, broker.context.clock.monotonic().since(started), failed);
     };
     match reply {
         Reply::Now(ref outgoing) => count(broker, outgoing.has_error),
@@ -109,7 +111,7 @@ fn measured(broker: &Arc<Broker>, (key, started): (Option<i16>, Monotonic), repl
 }
 
 /// Counts what happens on connections.
-pub(crate) struct ConnectionMetrics(pub(crate) Arc<Metrics>);
+pub struct ConnectionMetrics(pub Arc<Metrics>);
 
 impl Observer for ConnectionMetrics {
     fn connection_opened(&self, _listener: &str) {

@@ -4,12 +4,12 @@
 pub(crate) mod acknowledge;
 mod acknowledged;
 pub(crate) mod describe;
-pub(crate) mod fetch;
-pub(crate) mod heartbeat;
-pub(crate) mod offsets;
-pub(crate) mod states;
+pub mod fetch;
+pub mod heartbeat;
+pub mod offsets;
+pub mod states;
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use metadata::MetadataImage;
@@ -41,7 +41,7 @@ fn member<'a>(
     group: Option<&'a str>,
     member: Option<&'a str>,
 ) -> Result<(&'a str, &'a str), Refusal> {
-    share_protocol(&broker.quorum.borrowed_image())?;
+    share_protocol(&broker.context.quorum.borrowed_image())?;
     let group = group.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "Invalid group id in the request."))?;
     caller.check(Operation::Read, Resource::group(group))?;
     let member = member.unwrap_or_default();

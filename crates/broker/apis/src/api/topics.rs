@@ -5,10 +5,10 @@ pub(crate) mod create_topics;
 pub(crate) mod delete_topics;
 pub(crate) mod describe_topic_partitions;
 pub(crate) mod elect_leaders;
-pub(crate) mod metadata;
+pub mod metadata;
 pub(crate) mod reassignments;
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
 use network::Reply;

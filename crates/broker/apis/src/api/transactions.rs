@@ -7,8 +7,8 @@ pub(crate) mod init_producer_id;
 pub(crate) mod membership;
 pub(crate) mod write_markers;
 
-use crate::broker::Broker;
-use crate::coordinators::TransactionCoordinator;
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::coordinators::TransactionCoordinator;
 use coordinator_core::{Effects, Now, Ticket};
 use txn_coordinator::Transactions;
 use types::{ErrorCode, ProducerId, Refusal};
@@ -30,30 +30,30 @@ fn understood(code: ErrorCode, version: i16, fenced_since: i16) -> ErrorCode {
 /// # Errors
 /// What it says, or why it says nothing: NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS.
 async fn ask(
-    broker: &Broker,
+    coordinators: &Coordinators,
     id: &str,
     decide: impl FnOnce(&mut Transactions, Now, Ticket, &mut Effects<Transactions>),
 ) -> Result<txn_coordinator::Reply, Refusal> {
-    let index = TransactionCoordinator::shard_of(&broker.image(), id)?;
+    let index = TransactionCoordinator::shard_of(&coordinators.context.image(), id)?;
     let gone = |_| Refusal::new(ErrorCode::NotCoordinator, "the coordinator has moved while the request waited");
-    broker.transactions.ask(index, decide)?.await.map_err(gone)?
+    coordinators.transactions.ask(index, decide)?.await.map_err(gone)?
 }
 
 /// As [`ask`], where the shard may need a producer id that was never given out.
 async fn ask_with_spare(
-    broker: &Broker,
+    coordinators: &Coordinators,
     id: &str,
     decide: impl Fn(&mut Transactions, Option<ProducerId>, Now, Ticket, &mut Effects<Transactions>),
 ) -> Result<txn_coordinator::Reply, Refusal> {
-    let reply = ask(broker, id, |all, now, ticket, effects| decide(all, None, now, ticket, effects)).await?;
+    let reply = ask(coordinators, id, |all, now, ticket, effects| decide(all, None, now, ticket, effects)).await?;
     if !matches!(reply, txn_coordinator::Reply::NeedsProducerId) {
         return Ok(reply);
     }
-    let spare = match broker.producer_ids.next_cached() {
+    let spare = match coordinators.producer_ids.next_cached() {
         Some(spare) => spare,
-        None => broker.next_producer_id().await?,
+        None => coordinators.next_producer_id().await?,
     };
-    ask(broker, id, |all, now, ticket, effects| decide(all, Some(spare), now, ticket, effects)).await
+    ask(coordinators, id, |all, now, ticket, effects| decide(all, Some(spare), now, ticket, effects)).await
 }
 
 /// A shard that says something else than it was asked broke an invariant.

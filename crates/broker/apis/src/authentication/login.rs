@@ -3,9 +3,11 @@
 //! Whatever fails ends the connection. On one that is logged in the same two requests log in again (KIP-368), as the
 //! same user.
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::answer::ReplyTo;
-use crate::request::caller::{Caller, Principal, Proof};
+use crate::request::caller::Caller;
+use crate::request::caller::Principal;
+use crate::request::caller::Proof;
 use crate::request::session::Session;
 use auth::{Authenticated, Mechanism, Refused, ServerLogin, Step};
 use network::{ConnContext, Outgoing, Reply};
@@ -32,7 +34,7 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    pub(crate) fn is_done(&self) -> bool {
+    pub fn is_done(&self) -> bool {
         self.user.is_some()
     }
 
@@ -173,7 +175,7 @@ fn finish(
             return Err(Refused { message, why: None });
         }
         login.user = Some(user.clone());
-        login.ends = lifetime_ms.map(|millis| broker.clock.monotonic().plus_millis(millis));
+        login.ends = lifetime_ms.map(|millis| broker.context.clock.monotonic().plus_millis(millis));
     }
     cx.session.become_user(Principal::user(user), proof);
     Ok(())

@@ -1,22 +1,22 @@
 //! Where an answer goes: which request it answers, and in which version and encoding.
 
 use crate::request::caller::Caller;
-use network::{FilePiece, Outgoing, Reply};
+use network::{FilePiece, FileRange, Outgoing, Reply};
 use protocol::ApiKey;
 use protocol::frame;
 use protocol::wire::{Response, Writer};
 
 /// The request that an answer belongs to.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ReplyTo {
-    pub(crate) key: ApiKey,
+pub struct ReplyTo {
+    pub key: ApiKey,
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
 }
 
 impl ReplyTo {
     /// The answer, ready to be sent.
-    pub(crate) fn now(self, response: &impl Response) -> Reply {
+    pub fn now(self, response: &impl Response) -> Reply {
         match self.encode(response, Vec::new()) {
             Ok(outgoing) => Reply::Now(outgoing),
             Err(reason) => Reply::Close(reason),
@@ -61,10 +61,3 @@ pub(crate) async fn awaited(caller: &Caller, mut reply: Reply) -> Option<Outgoin
     }
 }
 
-/// Bytes of a file that stand in an answer.
-#[derive(Debug)]
-pub(crate) struct FileRange {
-    pub(crate) file: std::sync::Arc<dyn network::SendFile>,
-    pub(crate) position: u64,
-    pub(crate) len: usize,
-}

@@ -31,7 +31,7 @@ const WAITING_BYTES_MAX: usize = 4 << 20;
 
 /// The audit log of a node.
 #[derive(Default)]
-pub(crate) struct Audit(Option<On>);
+pub struct Audit(Option<On>);
 
 struct On {
     path: PathBuf,
@@ -59,7 +59,7 @@ struct Remembered {
 impl Audit {
     /// # Errors
     /// The log cannot be written, or there is no authorizer whose decisions it could tell.
-    pub(crate) fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, String> {
+    pub fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, String> {
         let Some(path) = config.value("thalweg.audit.log").filter(|path| !path.is_empty()) else {
             return Ok(Self(None));
         };
@@ -98,14 +98,14 @@ impl Audit {
     }
 
     /// Tells of what another service of this process has decided.
-    pub(crate) fn tell_of(&self, decision: &Decision<'_>) {
+    pub fn tell_of(&self, decision: &Decision<'_>) {
         if let Some(on) = self.0.as_ref().filter(|on| on.wants(decision.operation, decision.is_allowed)) {
             on.tell(decision);
         }
     }
 
     /// Writes what is waiting, and the repeats of a minute that is over; of every minute when the node `stops`.
-    pub(crate) fn flush(&self, stops: bool) {
+    pub fn flush(&self, stops: bool) {
         if let Some(on) = &self.0 {
             on.flush(stops);
         }
@@ -113,7 +113,7 @@ impl Audit {
 }
 
 /// A decision on somebody's rights, as the log tells it.
-pub(crate) struct Decision<'a> {
+pub struct Decision<'a> {
     /// The user.
     pub principal: authorizer::Principal<'a>,
     /// Where he is.

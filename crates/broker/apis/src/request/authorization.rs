@@ -3,8 +3,10 @@
 //!
 //! The cluster's ACLs come with the metadata. A change of them is answered once this node follows it.
 
-use crate::request::audit::{Audit, Decision};
-use crate::request::caller::{Caller, Identity};
+use crate::request::audit::Audit;
+use crate::request::audit::Decision;
+use crate::request::caller::Caller;
+use crate::request::caller::Identity;
 use arc_swap::ArcSwap;
 use authorizer::{Acl, Action, Authorizer, Operation, Resource, ResourceType, SuperUsers, Verdict};
 use config::NodeConfig;
@@ -18,10 +20,10 @@ const SQL_TOPIC: &str = "_thalweg_sql";
 
 /// The rights of all callers.
 #[derive(Default)]
-pub(crate) struct Rights {
+pub struct Rights {
     /// `None` when everybody may do everything.
     authorizer: Option<Kept>,
-    pub(crate) audit: Audit,
+    pub audit: Audit,
 }
 
 struct Kept {
@@ -35,7 +37,7 @@ impl Rights {
     ///
     /// # Errors
     /// `super.users` names something that is no user, or the audit log cannot be written.
-    pub(crate) fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, String> {
+    pub fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, String> {
         let authorizer = if config.has_authorizer {
             let super_users = Arc::new(SuperUsers::parse(config.value("super.users").unwrap_or_default())?);
             let everybody_if_no_acl = config.value("allow.everyone.if.no.acl.found") == Some("true");
@@ -48,7 +50,7 @@ impl Rights {
     }
 
     /// Follows the ACLs of the cluster.
-    pub(crate) fn publish(&self, image: &MetadataImage) {
+    pub fn publish(&self, image: &MetadataImage) {
         let Some(kept) = &self.authorizer else { return };
         let acls = image.acls().filter_map(|r| {
             let codes = [r.resource_type, r.pattern_type, r.operation, r.permission_type];
@@ -60,12 +62,12 @@ impl Rights {
     }
 
     /// Whether this may be done.
-    pub(crate) fn allow(&self, action: &Action<'_>) -> bool {
+    pub fn allow(&self, action: &Action<'_>) -> bool {
         self.authorizer.as_ref().is_none_or(|kept| verdict(&kept.current.load(), action).is_allowed)
     }
 
     /// Authorizes work that the broker does for a user outside of a request, and records it in the audit log as `api`.
-    pub(crate) fn authorize_deferred(&self, api: &str, action: &Action<'_>) -> bool {
+    pub fn authorize_deferred(&self, api: &str, action: &Action<'_>) -> bool {
         let Some(kept) = &self.authorizer else { return true };
         let current = kept.current.load();
         let Verdict { is_allowed, because } = verdict(&current, action);
@@ -101,7 +103,7 @@ impl Caller {
     ///
     /// # Errors
     /// The error of the resource's type. It is the same whether there is such a resource or not (S39).
-    pub(crate) fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Refusal> {
+    pub fn check(&self, operation: Operation, resource: Resource<'_>) -> Result<(), Refusal> {
         let Some(kept) = &self.rights().authorizer else { return Ok(()) };
         let current = kept.current.load();
         let verdict = decide(&current, self, operation, resource);
@@ -123,6 +125,11 @@ impl Caller {
     pub(crate) fn may(&self, operation: Operation, resource: Resource<'_>) -> bool {
         let Some(kept) = &self.rights().authorizer else { return true };
         decide(&kept.current.load(), self, operation, resource).is_allowed
+    }
+
+    /// Returns whether the caller may describe a topic.
+    pub(crate) fn may_describe(&self, topic: &str) -> bool {
+        self.may(Operation::Describe, Resource::topic(topic))
     }
 
     /// Whether the caller may do this to at least one resource of a type (KIP-679).

@@ -3,11 +3,12 @@
 //! It is made from the connection. A request that another broker forwards in an Envelope (KIP-590) will have the
 //! identity that stands in there.
 
-use crate::partitions::partition::Partition;
-use crate::request::answer::{FileRange, ReplyTo};
-use crate::request::rights::Rights;
+use partition::partition::Partition;
+use network::FileRange;
+use crate::request::answer::ReplyTo;
+use crate::request::authorization::Rights;
 use crate::request::session::LoopShared;
-use crate::request::timers::Timers;
+use network::Timers;
 use coordinator_core::{Now, Ticket};
 use group_coordinator::RequestContext;
 use network::{Outgoing, Reply};
@@ -23,13 +24,13 @@ use std::sync::Arc;
 
 /// A user as ACLs and quotas name it, `User:alice`.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Principal {
+pub struct Principal {
     kind: Cow<'static, str>,
     name: Cow<'static, str>,
 }
 
 impl Principal {
-    pub(crate) fn new(kind: String, name: String) -> Self {
+    pub fn new(kind: String, name: String) -> Self {
         Self { kind: Cow::Owned(kind), name: Cow::Owned(name) }
     }
 
@@ -44,7 +45,7 @@ impl Principal {
     }
 
     /// A user who has shown that it is this one.
-    pub(crate) fn user(name: String) -> Principal {
+    pub fn user(name: String) -> Principal {
         Principal { kind: Cow::Borrowed("User"), name: Cow::Owned(name) }
     }
 }
@@ -69,24 +70,24 @@ pub(crate) enum Proof {
 
 /// The part of a caller that stays the same from one request of a connection to the next.
 #[derive(Clone, Debug)]
-pub(crate) struct Identity {
-    pub(crate) principal: Principal,
+pub struct Identity {
+    pub principal: Principal,
     pub(crate) proof: Proof,
     /// The client's name for itself; empty when it gives none.
-    pub(crate) client_id: String,
+    pub client_id: String,
     /// The client's address as Kafka writes it into groups, `/127.0.0.1`.
-    pub(crate) host: String,
+    pub host: String,
     /// The same as an address, in canonical form.
-    pub(crate) address: IpAddr,
+    pub address: IpAddr,
     /// The name of the listener that it came in on.
-    pub(crate) listener: Arc<str>,
+    pub listener: Arc<str>,
     /// Whether that is a controller's.
     pub(crate) is_controller_listener: bool,
 }
 
 /// One request's caller. Cheap to clone, for requests that outlive their call.
 #[derive(Clone, Debug)]
-pub(crate) struct Caller {
+pub struct Caller {
     identity: Arc<Identity>,
     to: ReplyTo,
     of_loop: Rc<LoopShared>,
@@ -95,17 +96,17 @@ pub(crate) struct Caller {
 }
 
 impl Caller {
-    pub(crate) fn new(identity: Arc<Identity>, to: ReplyTo, of_loop: Rc<LoopShared>) -> Self {
+    pub fn new(identity: Arc<Identity>, to: ReplyTo, of_loop: Rc<LoopShared>) -> Self {
         Self { identity, to, of_loop, is_node: false, is_followed: false }
     }
 
     /// Notes whether the connection's next request has begun to arrive.
-    pub(crate) fn followed(self, is_followed: bool) -> Caller {
+    pub fn followed(self, is_followed: bool) -> Caller {
         Caller { is_followed, ..self }
     }
 
     /// See [`network::ConnContext::is_followed`].
-    pub(crate) fn is_followed(&self) -> bool {
+    pub fn is_followed(&self) -> bool {
         self.is_followed
     }
 
@@ -115,7 +116,7 @@ impl Caller {
     }
 
     /// The node itself, for what it does because of this caller's request but not on its behalf.
-    pub(crate) fn of_node(&self) -> Caller {
+    pub fn of_node(&self) -> Caller {
         Caller { is_node: true, ..self.clone() }
     }
 
@@ -129,26 +130,26 @@ impl Caller {
         self.is_node
     }
 
-    pub(crate) fn client_id(&self) -> &str {
+    pub fn client_id(&self) -> &str {
         &self.identity.client_id
     }
 
     /// The user, whose rights and quotas count.
-    pub(crate) fn principal(&self) -> authorizer::Principal<'_> {
+    pub fn principal(&self) -> authorizer::Principal<'_> {
         self.identity.principal.borrowed()
     }
 
     /// Where it is.
-    pub(crate) fn address(&self) -> IpAddr {
+    pub fn address(&self) -> IpAddr {
         self.identity.address
     }
 
     /// Its address, such as `127.0.0.1`.
-    pub(crate) fn host(&self) -> &str {
+    pub fn host(&self) -> &str {
         self.identity.host.trim_start_matches('/')
     }
 
-    pub(crate) fn listener(&self) -> &str {
+    pub fn listener(&self) -> &str {
         &self.identity.listener
     }
 
@@ -157,7 +158,7 @@ impl Caller {
     }
 
     /// The API that is called.
-    pub(crate) fn key(&self) -> ApiKey {
+    pub fn key(&self) -> ApiKey {
         self.to.key
     }
 
@@ -173,7 +174,7 @@ impl Caller {
     }
 
     /// The answer, ready to be sent.
-    pub(crate) fn now(&self, response: &impl Response) -> Reply {
+    pub fn now(&self, response: &impl Response) -> Reply {
         self.to.now(response)
     }
 
@@ -202,7 +203,7 @@ impl Caller {
     }
 
     /// For [`Caller::check`] and the like.
-    pub(crate) fn rights(&self) -> &Arc<Rights> {
+    pub fn rights(&self) -> &Arc<Rights> {
         self.of_loop.rights()
     }
 
@@ -214,6 +215,13 @@ impl Caller {
     /// For requests that wait.
     pub(crate) fn timers(&self) -> &Timers {
         self.of_loop.timers()
+    }
+}
+
+impl Caller {
+    /// Returns the node's client quotas.
+    pub(crate) fn throttle(&self) -> &crate::request::throttle::Throttle {
+        &self.of_loop.throttle
     }
 }
 

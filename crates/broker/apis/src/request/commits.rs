@@ -5,9 +5,11 @@
 //! ListOffsets (the end, and by time), DeleteRecords, DescribeShareGroupOffsets and a Fetch of such a record wait.
 //! OffsetForLeaderEpoch and DescribeProducers do not: they tell of the log as it is written.
 
-use crate::broker::Broker;
-use crate::partitions::partition::{CommitGroup, Partition, Signal};
-use crate::request::timers::Timers;
+use crate::Broker;
+use partition::partition::CommitGroup;
+use partition::partition::Partition;
+use partition::partition::Signal;
+use network::Timers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{Awaited, ErrorCode, Refusal, TopicPartition};
@@ -23,20 +25,20 @@ pub(crate) struct Commits {
 
 impl Commits {
     /// Waits for all that is written to `partition` by now.
-    pub(crate) fn add(&mut self, partition: Arc<Partition>) {
+    pub fn add(&mut self, partition: Arc<Partition>) {
         if let Some(end) = partition.unsynced_end() {
             self.open.insert(partition.tp.clone(), (partition, end));
         }
     }
 
     /// Whether there is nothing to wait for.
-    pub(crate) fn is_empty(&self) -> bool {
+    pub fn is_empty(&self) -> bool {
         self.open.is_empty()
     }
 
     /// Asks for the commits, for all of them at once, and waits until each is done or can never be.
     pub(crate) async fn wait(&mut self, broker: &Broker, timers: &Timers) {
-        let deadline = broker.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
+        let deadline = broker.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
         let signal = Arc::new(Signal::default());
         loop {
             signal.expect(self.open.len());
@@ -52,7 +54,7 @@ impl Commits {
             if self.open.is_empty() {
                 return;
             }
-            if !broker.wait(timers, &signal, deadline).await {
+            if !broker.manager.wait(timers, &signal, deadline).await {
                 self.open.retain(|_, (partition, end)| {
                     partition.forget(&signal);
                     partition.is_committed(*end) == Ok(false)
@@ -66,7 +68,7 @@ impl Commits {
     ///
     /// # Errors
     /// REQUEST_TIMED_OUT when its commit did not come in time.
-    pub(crate) fn check(&self, partition: &Partition) -> Result<(), Refusal> {
+    pub fn check(&self, partition: &Partition) -> Result<(), Refusal> {
         if !self.open.contains_key(&partition.tp) {
             return Ok(());
         }

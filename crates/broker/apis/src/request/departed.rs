@@ -13,7 +13,7 @@ use std::sync::Arc;
 use types::{Clock, Monotonic, NodeId};
 
 /// The brokers that serve, and those that have stopped doing so without a handover.
-pub(crate) struct Departed {
+pub struct Departed {
     clock: Arc<dyn Clock>,
     listed_for_ms: i64,
     /// Until when each is listed; `None` while it serves.
@@ -21,12 +21,12 @@ pub(crate) struct Departed {
 }
 
 impl Departed {
-    pub(crate) fn new(clock: Arc<dyn Clock>, listed_for_ms: i64) -> Self {
+    pub fn new(clock: Arc<dyn Clock>, listed_for_ms: i64) -> Self {
         Self { clock, listed_for_ms, brokers: Mutex::default() }
     }
 
     /// Follows the metadata, and logs each broker that has gone. Must see an image before requests do.
-    pub(crate) fn publish(&self, image: &MetadataImage) {
+    pub fn publish(&self, image: &MetadataImage) {
         let until = self.clock.monotonic().plus_millis(self.listed_for_ms);
         let mut brokers = self.brokers.lock();
         let state = |broker: &BrokerRegistration| match brokers.get(&broker.node()) {
@@ -58,7 +58,10 @@ pub(crate) fn is_librdkafka(software: &ClientSoftware) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{Arc, Departed, MetadataImage, NodeId};
+    use super::Arc;
+    use super::Departed;
+    use super::MetadataImage;
+    use super::NodeId;
     use metadata::Changes;
     use protocol::messages::register_broker_record::RegisterBrokerRecord;
     use test_util::ManualClock;

@@ -13,9 +13,8 @@
 //! each of them is asked whether it knows a newer epoch, as in Raft's ReadIndex. OffsetForLeaderEpoch serves for that,
 //! because a broker compares the epoch before it looks whether it leads (KIP-320).
 
-use crate::broker::Broker;
-use crate::replicas::address_of;
-use crate::request::timers::Timers;
+use crate::Broker;
+use network::Timers;
 use metadata::MetadataImage;
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
@@ -58,14 +57,14 @@ pub(crate) struct Leadership {
 
 impl Leadership {
     /// `None` when no other node has a replica, so that there can be no successor.
-    pub(crate) fn of(image: &MetadataImage, topic: &'static str, index: i32) -> Option<Leadership> {
+    pub fn of(image: &MetadataImage, topic: &'static str, index: i32) -> Option<Leadership> {
         let known = image.topics().by_name(topic)?;
         let partition = known.partition(index).filter(|partition| partition.replicas.len() > 1)?;
         Some(Leadership { topic, topic_id: known.id(), index, epoch: partition.leader_epoch })
     }
 
     async fn is_confirmed(&self, broker: &Broker) -> bool {
-        let mut confirmed = BTreeSet::from([broker.node_id]);
+        let mut confirmed = BTreeSet::from([broker.context.node_id]);
         while let Some(candidates) = self.candidates(broker) {
             for node in &candidates - &confirmed {
                 match self.ask(broker, node).await[..] {
@@ -85,8 +84,8 @@ impl Leadership {
 
     /// The nodes that may be elected; `None` when this node knows that the epoch is over.
     fn candidates(&self, broker: &Broker) -> Option<BTreeSet<NodeId>> {
-        let replica = broker.partitions.get(self.topic_id, self.index)?.view(self.topic_id);
-        let image = broker.quorum.borrowed_image();
+        let replica = broker.manager.partitions.get(self.topic_id, self.index)?.view(self.topic_id);
+        let image = broker.context.quorum.borrowed_image();
         let known = image.topics().by_id(self.topic_id)?.partition(self.index)?;
         let all = known.isr.iter().chain(&known.elr).chain(&replica.maximal_isr);
         (replica.leads && replica.leader_epoch == self.epoch).then(|| all.copied().collect())
@@ -103,9 +102,9 @@ impl Leadership {
         };
         let partitions = vec![asked(self.epoch.0), asked(self.epoch.0.saturating_add(1))];
         let topics = vec![OffsetForLeaderTopic { topic: self.topic.into(), partitions, ..Default::default() }];
-        let request = OffsetForLeaderEpochRequest { replica_id: broker.node_id.0, topics, ..Default::default() };
-        let Some(address) = address_of(broker, node) else { return Vec::new() };
-        let answered = broker.lanes.epochs.exchange(&address, &request, VERSION, TIMEOUT, |response| {
+        let request = OffsetForLeaderEpochRequest { replica_id: broker.context.node_id.0, topics, ..Default::default() };
+        let Some(address) = broker.context.address_of(node) else { return Vec::new() };
+        let answered = broker.context.lanes.epochs.exchange(&address, &request, VERSION, TIMEOUT, |response| {
             let answers = response.topics.iter().flat_map(|topic| &topic.partitions);
             answers.filter_map(|answer| ErrorCode::from_code(answer.error_code)).collect()
         });

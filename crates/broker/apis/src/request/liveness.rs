@@ -5,7 +5,7 @@
 //! second or two later. So the answer waits for a sign of life from each of the other brokers, and for the controller's
 //! decision about one that gives none. Requests that come meanwhile share the next round of signs.
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::answer::awaited;
 use crate::request::caller::Caller;
 use network::{Address, Outbound, PeerError, Reply};
@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// The requests that wait for signs of life.
 #[derive(Default)]
-pub(crate) struct Living(Mutex<Rounds>);
+pub struct Living(Mutex<Rounds>);
 
 #[derive(Default)]
 struct Rounds {
@@ -50,9 +50,9 @@ impl Living {
 }
 
 /// Whether clients may be sent to other brokers, too.
-pub(crate) fn has_others(broker: &Broker) -> bool {
-    let image = broker.quorum.borrowed_image();
-    image.brokers().any(|other| other.node() != broker.node_id && !other.is_fenced())
+pub fn has_others(broker: &Broker) -> bool {
+    let image = broker.context.quorum.borrowed_image();
+    image.brokers().any(|other| other.node() != broker.context.node_id && !other.is_fenced())
 }
 
 /// Gives the answer once every broker that it may name has shown that it lives.
@@ -89,15 +89,15 @@ async fn run(broker: Arc<Broker>) {
 
 /// Asks every broker that serves, by the newest metadata, for something small.
 async fn all_live(broker: &Broker) -> bool {
-    let image = broker.image();
-    let others = image.brokers().filter(|other| other.node() != broker.node_id && !other.is_fenced());
+    let image = broker.context.image();
+    let others = image.brokers().filter(|other| other.node() != broker.context.node_id && !other.is_fenced());
     let signs: Vec<_> = others
         .filter_map(|other| {
-            let (host, port) = other.endpoint(&broker.inter_broker_listener)?;
+            let (host, port) = other.endpoint(&broker.context.inter_broker_listener)?;
             let request = Outbound::new(&ApiVersionsRequest::default(), 0, SIGN_TIMEOUT).ok()?;
             let (answered, answer) = oneshot::channel();
             let address = Address { host: host.to_owned(), port };
-            broker.lanes.signs.ask(&address, request, Box::new(|outcome| drop(answered.send(outcome.err()))));
+            broker.context.lanes.signs.ask(&address, request, Box::new(|outcome| drop(answered.send(outcome.err()))));
             Some(answer)
         })
         .collect();

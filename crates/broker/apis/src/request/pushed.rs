@@ -15,15 +15,15 @@ const TEXT_MAX: usize = 200;
 
 /// The metrics that a client is asked for.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Subscription {
+pub struct Subscription {
     /// How their names begin; none for no metrics.
-    pub(crate) metrics: Vec<String>,
-    pub(crate) interval_ms: i32,
+    pub metrics: Vec<String>,
+    pub interval_ms: i32,
 }
 
 impl Subscription {
     /// The same for the same subscription on every node, since a client may push to another one.
-    pub(crate) fn id(&self) -> i32 {
+    pub fn id(&self) -> i32 {
         let text = format!("{} {}", self.interval_ms, self.metrics.join(","));
         record::crc32c(text.as_bytes()).cast_signed()
     }
@@ -31,7 +31,7 @@ impl Subscription {
 
 /// Why a push is not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum PushRefused {
+pub enum PushRefused {
     TooEarly,
     Malformed,
 }
@@ -48,13 +48,13 @@ struct Client {
 }
 
 /// All clients that push.
-pub(crate) struct Pushed {
+pub struct Pushed {
     series_max: usize,
     clients: Mutex<BTreeMap<Uuid, Client>>,
 }
 
 impl Pushed {
-    pub(crate) fn new(series_max: usize) -> Self {
+    pub fn new(series_max: usize) -> Self {
         Self { series_max, clients: Mutex::default() }
     }
 
@@ -71,7 +71,7 @@ impl Pushed {
     }
 
     /// Takes a client's metrics in place of those that it has pushed before.
-    pub(crate) fn push(
+    pub fn push(
         &self,
         id: Uuid,
         name: &str,
@@ -110,7 +110,7 @@ impl Pushed {
     }
 
     /// Every series with its client's name and instance, by metric, after forgetting clients that are silent.
-    pub(crate) fn all(&self, now: Monotonic) -> BTreeMap<PushedMetric, BTreeMap<PushedLabels, f64>> {
+    pub fn all(&self, now: Monotonic) -> BTreeMap<PushedMetric, BTreeMap<PushedLabels, f64>> {
         let mut clients = self.clients.lock();
         clients.retain(|_, client| now < client.heard.plus_millis(3 * i64::from(client.interval_ms)));
         let mut all: BTreeMap<PushedMetric, BTreeMap<PushedLabels, f64>> = BTreeMap::new();

@@ -1,12 +1,16 @@
 //! One connection as the node remembers it, and the things that all connections of an event loop share.
 
 use crate::authentication::login::Login;
-use crate::broker::Broker;
-use crate::partitions::partition::Partition;
+use crate::Broker;
+use partition::partition::Partition;
 use crate::request::answer::ReplyTo;
-use crate::request::caller::{Caller, Identity, Principal, Proof};
-use crate::request::rights::Rights;
-use crate::request::timers::Timers;
+use crate::request::caller::Caller;
+use crate::request::caller::Identity;
+use crate::request::caller::Principal;
+use crate::request::caller::Proof;
+use crate::request::authorization::Rights;
+use crate::request::throttle::Throttle;
+use network::Timers;
 use protocol::ApiKey;
 use record::Scratch;
 use std::cell::{Cell, RefCell, RefMut};
@@ -17,11 +21,11 @@ use std::sync::Arc;
 use types::Monotonic;
 
 /// The things that the connections of one event loop share.
-#[derive(Default)]
-pub(crate) struct LoopShared {
+pub struct LoopShared {
     scratch: RefCell<Scratch>,
     timers: Timers,
     rights: Arc<Rights>,
+    pub(super) throttle: Arc<Throttle>,
     /// The address of the partition that was last produced to. It is only compared.
     last_produced: Cell<usize>,
 }
@@ -33,12 +37,12 @@ impl fmt::Debug for LoopShared {
 }
 
 impl LoopShared {
-    pub(crate) fn new(rights: Arc<Rights>) -> Self {
-        Self { rights, ..Self::default() }
+    pub fn new(rights: Arc<Rights>, throttle: Arc<Throttle>) -> Self {
+        Self { scratch: RefCell::default(), timers: Timers::default(), rights, throttle, last_produced: Cell::new(0) }
     }
 
     /// The rights of all callers.
-    pub(crate) fn rights(&self) -> &Arc<Rights> {
+    pub fn rights(&self) -> &Arc<Rights> {
         &self.rights
     }
 
@@ -61,19 +65,19 @@ impl LoopShared {
 
 /// One connection.
 #[derive(Debug)]
-pub(crate) struct Session {
+pub struct Session {
     identity: Arc<Identity>,
     /// Where the listener asks for one.
     login: Option<Box<Login>>,
     /// Why it is not served at all: its certificate names nobody.
     refusal: Option<Box<str>>,
     /// The share groups' members that fetch on it.
-    shares: Option<Box<crate::shares::Connection>>,
+    shares: Option<Box<coordinator_runtime::shares::Connection>>,
     of_loop: Rc<LoopShared>,
 }
 
 impl Session {
-    pub(crate) fn new(
+    pub fn new(
         listener: Arc<str>,
         is_controller_listener: bool,
         remote: IpAddr,
@@ -137,8 +141,8 @@ impl Session {
     }
 
     /// The share groups' members that fetch on this connection.
-    pub(crate) fn shares(&mut self, broker: &Arc<Broker>) -> &mut crate::shares::Connection {
-        self.shares.get_or_insert_with(|| Box::new(crate::shares::Connection::new(broker)))
+    pub fn shares(&mut self, broker: &Arc<Broker>) -> &mut coordinator_runtime::shares::Connection {
+        self.shares.get_or_insert_with(|| Box::new(coordinator_runtime::shares::Connection::new(&broker.coordinators)))
     }
 
     /// Whether the connection came in on a controller's listener.
@@ -164,14 +168,18 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
-    use super::{ApiKey, Session};
+    use super::ApiKey;
+    use super::Session;
     use crate::request::answer::ReplyTo;
     use std::rc::Rc;
 
     #[test]
     fn a_caller_keeps_the_client_id_of_its_own_request() {
         let to = ReplyTo { key: ApiKey::Fetch, version: 11, correlation_id: 7 };
-        let mut session = Session::new("PLAINTEXT".into(), false, [127, 0, 0, 1].into(), Rc::default());
+        let file = "process.roles=broker,controller\nnode.id=1\nlisteners=PLAINTEXT://127.0.0.1:9092\nlog.dirs=/d\n";
+        let config = config::NodeConfig::from_properties(&config::Properties::parse(file)).expect("valid").config;
+        let shared = LoopShared::new(Arc::default(), Arc::new(Throttle::new(&config)));
+        let mut session = Session::new("PLAINTEXT".into(), false, [127, 0, 0, 1].into(), Rc::new(shared));
         let (first, second) = (session.caller(Some("one"), to), session.caller(None, to));
         assert_eq!(first.to_string(), "User:ANONYMOUS (one at 127.0.0.1)");
         assert_eq!(second.to_string(), "User:ANONYMOUS (a client at 127.0.0.1)");

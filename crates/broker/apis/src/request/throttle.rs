@@ -4,11 +4,13 @@
 //! The answer to a Fetch counts once it is there, so the first batch always gets through. Time counts while a request
 //! holds its event loop, not while it waits. A node without quotas pays one look at a flag.
 
-use crate::broker::Broker;
-use crate::request::caller::{Caller, Identity};
+use crate::Broker;
+use crate::request::caller::Caller;
+use crate::request::caller::Identity;
 use config::NodeConfig;
 use metadata::MetadataImage;
 use network::{Mute, Outgoing, Reply};
+use node_context::quota_window;
 use parking_lot::Mutex;
 use protocol::ApiKey;
 use quota::{Entity, EntityKind, Meters, Quota, Table, Window};
@@ -24,20 +26,14 @@ const MUTATIONS: [(ApiKey, i16); 3] =
     [(ApiKey::CreateTopics, 6), (ApiKey::DeleteTopics, 5), (ApiKey::CreatePartitions, 3)];
 
 /// The quotas of clients, and their counts on this node.
-pub(crate) struct Throttle {
+pub struct Throttle {
     is_on: AtomicBool,
     meters: Mutex<Meters>,
 }
 
-/// The time that quotas look at: a `prefix` of the configs' names says which.
-pub(crate) fn window(config: &NodeConfig, prefix: &str) -> Window {
-    let number = |name: &str| config.number(&format!("{prefix}quota.window.{name}"));
-    let seconds = u32::try_from(number("size.seconds")).unwrap_or(1);
-    Window { samples: u32::try_from(number("num")).unwrap_or(1), sample_ms: seconds.saturating_mul(1_000) }
-}
 
 /// The quotas of a cluster.
-pub(crate) fn table(image: &MetadataImage) -> Table {
+pub fn table(image: &MetadataImage) -> Table {
     let mut table = Table::default();
     for entity in image.quota_entities() {
         let parts = entity.iter().map(|(kind, name)| Some((EntityKind::named(kind)?, name.clone())));
@@ -50,13 +46,13 @@ pub(crate) fn table(image: &MetadataImage) -> Table {
 
 impl Throttle {
     /// There are no quotas yet.
-    pub(crate) fn new(config: &NodeConfig) -> Self {
-        let meters = Meters::new(window(config, ""), window(config, "controller."));
+    pub fn new(config: &NodeConfig) -> Self {
+        let meters = Meters::new(quota_window(config, ""), quota_window(config, "controller."));
         Self { is_on: AtomicBool::new(false), meters: Mutex::new(meters) }
     }
 
     /// Follows the quotas of the cluster.
-    pub(crate) fn publish(&self, image: &MetadataImage) {
+    pub fn publish(&self, image: &MetadataImage) {
         self.is_on.store(image.quota_entities().next().is_some(), Ordering::Release);
         self.meters.lock().set_table(table(image));
     }
@@ -101,14 +97,14 @@ impl Throttle {
 
 /// One request, as the quotas of its client count it.
 pub(crate) struct Charge {
-    pub(crate) broker: Arc<Broker>,
+    pub broker: Arc<Broker>,
     pub(crate) identity: Arc<Identity>,
-    pub(crate) mute: Mute,
-    pub(crate) key: ApiKey,
+    pub mute: Mute,
+    pub key: ApiKey,
     /// The wait for the bytes of a Produce. It began when they arrived.
     pub(crate) for_produced: Duration,
     /// How long it has held its event loop.
-    pub(crate) work: Duration,
+    pub work: Duration,
 }
 
 impl Charge {
@@ -151,7 +147,7 @@ impl Charge {
     }
 
     async fn timed<T>(&mut self, mut work: Pin<Box<dyn Future<Output = T>>>) -> T {
-        let clock = Arc::clone(&self.broker.clock);
+        let clock = Arc::clone(&self.broker.context.clock);
         std::future::poll_fn(|cx| {
             let began = clock.monotonic();
             let polled = work.as_mut().poll(cx);
@@ -165,7 +161,7 @@ impl Charge {
         if answer.as_ref().is_some_and(|answer| answer.is_for_node) {
             return;
         }
-        let now = self.broker.clock.monotonic();
+        let now = self.broker.context.clock.monotonic();
         let (user, client_id) = (self.identity.principal.borrowed().name, self.identity.client_id.as_str());
         let mut meters = self.broker.throttle.meters.lock();
         let mut count = |quota, amount| meters.record(now, quota, user, client_id, amount);
@@ -183,7 +179,7 @@ impl Charge {
         if told.is_zero() {
             return;
         }
-        self.broker.metrics.throttled.add(1);
+        self.broker.context.metrics.throttled.add(1);
         if !wait.is_zero() {
             self.mute.extend(wait);
         }

@@ -10,7 +10,7 @@ const AT_LEAST: Duration = Duration::from_secs(1);
 
 /// Wakes the coordinator's thread for deadlines and for work.
 #[derive(Default)]
-pub(crate) struct Driver {
+pub struct Driver {
     state: Mutex<State>,
     woken: Condvar,
     /// When the thread looks next; the end of time while it is at work, so that no deadline set meanwhile is missed.
@@ -38,13 +38,13 @@ impl Driver {
     }
 
     /// Ends the thread.
-    pub(crate) fn close(&self) {
+    pub fn close(&self) {
         self.state.lock().closing = true;
         self.woken.notify_one();
     }
 
     /// Runs rounds until closed; `round` says when the next one is due.
-    pub(crate) fn run(&self, clock: &dyn Clock, mut round: impl FnMut() -> Option<Monotonic>) {
+    pub fn run(&self, clock: &dyn Clock, mut round: impl FnMut() -> Option<Monotonic>) {
         loop {
             // From here to the end of the round every new deadline is cause for another one.
             self.looks_at.store(u64::MAX, Ordering::Release);

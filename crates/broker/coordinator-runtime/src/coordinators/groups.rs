@@ -1,6 +1,8 @@
 //! The group coordinator: [`group_coordinator::Groups`] on `__consumer_offsets`.
 
-use super::{Coordinator, Driver, Hosted};
+use super::Coordinator;
+use super::Driver;
+use super::Hosted;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
 use group_coordinator::settings::{Bounded, ConsumerSettings, MigrationPolicy, ShareSettings, StreamsSettings};
@@ -11,7 +13,7 @@ use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
 use types::{Clock, SeededRng, Uuid};
 
-use crate::partitions::Partitions;
+use partition::Partitions;
 
 impl Hosted for Groups {
     const TOPIC: &'static str = "__consumer_offsets";
@@ -50,11 +52,11 @@ impl Hosted for Groups {
 }
 
 /// The group coordinator of this node.
-pub(crate) type GroupCoordinator = Coordinator<Groups>;
+pub type GroupCoordinator = Coordinator<Groups>;
 
 impl GroupCoordinator {
     /// The coordinator of a node with these settings.
-    pub(crate) fn for_groups(
+    pub fn for_groups(
         clock: Arc<dyn Clock>,
         partitions: Arc<Partitions>,
         metrics: Arc<Metrics>,
@@ -71,7 +73,7 @@ impl GroupCoordinator {
     }
 
     /// Brings the metrics of groups up to date. Looks at every group.
-    pub(crate) fn measure(&self) {
+    pub fn measure(&self) {
         let census = self.census();
         let metrics = &self.metrics.groups;
         census.classic.into_iter().for_each(|(state, count)| metrics.classic_groups.set(state, count));
@@ -82,7 +84,7 @@ impl GroupCoordinator {
     }
 
     /// How many groups there are in each state. Looks at every group.
-    pub(crate) fn census(&self) -> Census {
+    pub fn census(&self) -> Census {
         let mut census = Census::default();
         self.look(|groups| groups.count(&mut census));
         census
@@ -90,7 +92,7 @@ impl GroupCoordinator {
 }
 
 /// The coordinator's settings out of a node's.
-pub(crate) fn group_settings(config: &NodeConfig) -> Settings {
+pub fn group_settings(config: &NodeConfig) -> Settings {
     let ms = |name: &str| i32::try_from(config.number(name)).unwrap_or(i32::MAX);
     let count = |name: &str| usize::try_from(config.number(name)).unwrap_or(usize::MAX);
     let bounded = |kind: &str, what: &str| Bounded {

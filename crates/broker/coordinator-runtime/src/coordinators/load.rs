@@ -1,7 +1,7 @@
 //! Folds a partition's log into a shard.
 
 use super::Hosted;
-use crate::partitions::partition::Partition;
+use partition::partition::Partition;
 use coordinator_core::{Origin, Outcome, Shard};
 use record::control::{ControlType, EndTxnMarker};
 use record::{BatchView, Batches, Scratch};

@@ -5,8 +5,10 @@
 //! that could not be told is told again by the shard.
 
 use super::Errand;
-use crate::broker::Broker;
-use crate::partitions::partition::{CommitGroup, Partition, Signal};
+use crate::Coordinators;
+use partition::partition::CommitGroup;
+use partition::partition::Partition;
+use partition::partition::Signal;
 use coordinator_core::{Outcome, Transaction, TransactionEnd};
 use group_coordinator::Groups;
 use network::{Address, Outbound};
@@ -31,12 +33,12 @@ const WRITE_MARKERS_VERSION: i16 = 2;
 const WRITE_MARKERS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The end of a transaction in one partition.
-pub(crate) struct Marker {
-    pub(crate) end: TransactionEnd,
+pub struct Marker {
+    pub end: TransactionEnd,
     /// Its epoch is higher than that of the transaction (KIP-890).
-    pub(crate) raised: bool,
-    pub(crate) topic: Box<str>,
-    pub(crate) partition: i32,
+    pub raised: bool,
+    pub topic: Box<str>,
+    pub partition: i32,
 }
 
 /// A marker that is written and not committed.
@@ -47,7 +49,7 @@ enum Waits {
 }
 
 /// Markers on their way into this node's partitions.
-pub(crate) struct Writing {
+pub struct Writing {
     open: Vec<(usize, Waits)>,
     /// The outcome of each marker, in their order.
     codes: Vec<ErrorCode>,
@@ -55,10 +57,10 @@ pub(crate) struct Writing {
 
 impl Writing {
     /// Writes markers. Those that have to be committed are waited for by [`Writing::settle`].
-    pub(crate) fn begin(broker: &Broker, markers: &[Marker], signal: &Arc<Signal>) -> Writing {
+    pub fn begin(coordinators: &Coordinators, markers: &[Marker], signal: &Arc<Signal>) -> Writing {
         let mut writing = Writing { open: Vec::new(), codes: vec![ErrorCode::None; markers.len()] };
         for (at, marker) in markers.iter().enumerate() {
-            match write(broker, marker, signal) {
+            match write(coordinators, marker, signal) {
                 Ok(Some(waits)) => writing.open.push((at, waits)),
                 Ok(None) => {}
                 Err(refusal) => writing.codes[at] = refusal.code,
@@ -68,7 +70,7 @@ impl Writing {
     }
 
     /// Whether all markers are committed, or never will be. If not, `signal` is told when it is worth another look.
-    pub(crate) fn settle(&mut self, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
+    pub fn settle(&mut self, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
         signal.expect(self.open.len());
         let codes = &mut self.codes;
         self.open.retain_mut(|(at, waits)| {
@@ -92,20 +94,20 @@ impl Writing {
     }
 
     /// The outcome of each marker, in their order; REQUEST_TIMED_OUT for those that are still waited for.
-    pub(crate) fn codes(mut self) -> Vec<ErrorCode> {
+    pub fn codes(mut self) -> Vec<ErrorCode> {
         self.open.iter().for_each(|(at, _)| self.codes[*at] = ErrorCode::RequestTimedOut);
         self.codes
     }
 }
 
-fn write(broker: &Broker, marker: &Marker, signal: &Arc<Signal>) -> Result<Option<Waits>, Refusal> {
+fn write(coordinators: &Coordinators, marker: &Marker, signal: &Arc<Signal>) -> Result<Option<Waits>, Refusal> {
     let Marker { end, raised, topic, partition } = marker;
     if **topic != *<Groups as super::Hosted>::TOPIC {
-        let partition = broker.partition_by_name(topic, *partition)?;
-        let awaited = partition.append_marker(*end, *raised, broker.clock.wall())?;
+        let partition = coordinators.manager.partition_by_name(topic, *partition)?;
+        let awaited = partition.append_marker(*end, *raised, coordinators.context.clock.wall())?;
         return Ok(awaited.map(|awaited| Waits::Partition(partition, awaited)));
     }
-    let answer = broker.groups.ask_if(
+    let answer = coordinators.groups.ask_if(
         *partition,
         |partition| partition.needs_marker(*end, *raised),
         |groups, _, ticket, effects, is_needed| match is_needed {
@@ -127,7 +129,7 @@ struct About {
 
 impl About {
     /// Tells the shard which partitions know of the end.
-    fn report(&self, broker: &Broker, outcome: impl Iterator<Item = (Box<str>, i32, ErrorCode)>) {
+    fn report(&self, coordinators: &Coordinators, outcome: impl Iterator<Item = (Box<str>, i32, ErrorCode)>) {
         let (mut told, mut failed) = (Partitions::new(), Partitions::new());
         for (topic, partition, code) in outcome {
             tracing::debug!(id = %telemetry::shown(&self.id), %topic, partition, ?code, "a partition was told of a transaction's end");
@@ -142,7 +144,7 @@ impl About {
             };
             list.entry(topic).or_default().insert(partition);
         }
-        broker.transactions.step(self.index, |transactions, now, effects| {
+        coordinators.transactions.step(self.index, |transactions, now, effects| {
             transactions.on_markers_written(now, &self.id, self.transaction, (&told, &failed), effects);
         });
     }
@@ -160,17 +162,17 @@ struct Telling {
 
 /// The transactions whose partitions are being told.
 #[derive(Default)]
-pub(crate) struct Tellings(Mutex<Vec<Telling>>);
+pub struct Tellings(Mutex<Vec<Telling>>);
 
 /// Markers for other nodes, of one round.
 type Elsewhere = BTreeMap<NodeId, Vec<(About, WritableTxnMarker<'static>)>>;
 
 /// One turn: takes up what shards want told, and reports what was.
-pub(crate) fn go_on(broker: &Arc<Broker>) {
-    let mut open = broker.tellings.0.lock();
+pub fn go_on(coordinators: &Arc<Coordinators>) {
+    let mut open = coordinators.tellings.0.lock();
     let mut elsewhere = Elsewhere::new();
-    for errand in broker.transactions.take_errands() {
-        open.extend(tell(broker, errand, &mut elsewhere));
+    for errand in coordinators.transactions.take_errands() {
+        open.extend(tell(coordinators, errand, &mut elsewhere));
     }
     let mut group = CommitGroup::default();
     let is_done = |telling: &mut Telling| {
@@ -180,17 +182,17 @@ pub(crate) fn go_on(broker: &Arc<Broker>) {
     drop((open, group));
     for Telling { about, partitions, writing, .. } in done {
         let codes = writing.codes().into_iter();
-        about.report(broker, partitions.into_iter().zip(codes).map(|((topic, index), code)| (topic, index, code)));
+        about.report(coordinators, partitions.into_iter().zip(codes).map(|((topic, index), code)| (topic, index, code)));
     }
-    elsewhere.into_iter().for_each(|(node, markers)| ask(broker, node, markers));
+    elsewhere.into_iter().for_each(|(node, markers)| ask(coordinators, node, markers));
 }
 
 /// Writes the markers of one transaction that are for this node, and sorts out the others.
-fn tell(broker: &Arc<Broker>, errand: Errand<Transactions>, elsewhere: &mut Elsewhere) -> Option<Telling> {
+fn tell(coordinators: &Arc<Coordinators>, errand: Errand<Transactions>, elsewhere: &mut Elsewhere) -> Option<Telling> {
     let Errand { index, epoch, what: markers } = errand;
     let about = About { index, id: markers.id, transaction: markers.transaction };
     let end = TransactionEnd { transaction: markers.transaction, outcome: markers.outcome, coordinator_epoch: epoch.0 };
-    let image = broker.image();
+    let image = coordinators.context.image();
     let mut own = Vec::new();
     let mut settled = Vec::new();
     let mut others: BTreeMap<NodeId, BTreeMap<Box<str>, Vec<i32>>> = BTreeMap::new();
@@ -199,12 +201,12 @@ fn tell(broker: &Arc<Broker>, errand: Errand<Transactions>, elsewhere: &mut Else
         for partition in partitions {
             match found.and_then(|found| found.partition(partition)).map(|partition| partition.leader) {
                 // It was deleted with all that was in it.
-                None if is_deleted(broker, &topic, partition) => {
+                None if is_deleted(coordinators, &topic, partition) => {
                     settled.push((topic.clone(), partition, ErrorCode::None))
                 }
                 None => settled.push((topic.clone(), partition, ErrorCode::UnknownTopicOrPartition)),
                 Some(NodeId::NONE) => settled.push((topic.clone(), partition, ErrorCode::LeaderNotAvailable)),
-                Some(leader) if leader == broker.node_id => own.push((topic.clone(), partition)),
+                Some(leader) if leader == coordinators.context.node_id => own.push((topic.clone(), partition)),
                 Some(leader) => others.entry(leader).or_default().entry(topic.clone()).or_default().push(partition),
             }
         }
@@ -213,32 +215,32 @@ fn tell(broker: &Arc<Broker>, errand: Errand<Transactions>, elsewhere: &mut Else
         elsewhere.entry(node).or_default().push((about.clone(), marker(end, markers.version, topics)));
     }
     if !settled.is_empty() {
-        about.report(broker, settled.into_iter());
+        about.report(coordinators, settled.into_iter());
     }
-    (!own.is_empty()).then(|| write_own(broker, about, (end, markers.version >= 2), own))
+    (!own.is_empty()).then(|| write_own(coordinators, about, (end, markers.version >= 2), own))
 }
 
 /// Whether a partition that the published metadata lack is gone. It may instead have come with the change that has
 /// brought the shard here.
-fn is_deleted(broker: &Broker, topic: &str, partition: i32) -> bool {
-    broker.quorum.committed_image().topics().by_name(topic).is_none_or(|topic| topic.partition(partition).is_none())
+fn is_deleted(coordinators: &Coordinators, topic: &str, partition: i32) -> bool {
+    coordinators.context.quorum.committed_image().topics().by_name(topic).is_none_or(|topic| topic.partition(partition).is_none())
 }
 
 fn write_own(
-    broker: &Arc<Broker>,
+    coordinators: &Arc<Coordinators>,
     about: About,
     (end, raised): (TransactionEnd, bool),
     partitions: Vec<(Box<str>, i32)>,
 ) -> Telling {
     let is_due = Arc::new(AtomicBool::new(true));
-    let (due, driver) = (Arc::clone(&is_due), Arc::clone(&broker.driver));
+    let (due, driver) = (Arc::clone(&is_due), Arc::clone(&coordinators.driver));
     let signal = Arc::new(Signal::calling(move || {
         due.store(true, Ordering::Release);
         driver.wake_now();
     }));
     let markers =
         partitions.iter().map(|(topic, partition)| Marker { end, raised, topic: topic.clone(), partition: *partition });
-    let writing = Writing::begin(broker, &markers.collect::<Vec<_>>(), &signal);
+    let writing = Writing::begin(coordinators, &markers.collect::<Vec<_>>(), &signal);
     Telling { about, partitions, writing, signal, is_due }
 }
 
@@ -260,20 +262,20 @@ fn marker(end: TransactionEnd, version: i16, topics: BTreeMap<Box<str>, Vec<i32>
 }
 
 /// Asks another node to tell the partitions that it leads.
-fn ask(broker: &Arc<Broker>, node: NodeId, markers: Vec<(About, WritableTxnMarker<'static>)>) {
+fn ask(coordinators: &Arc<Coordinators>, node: NodeId, markers: Vec<(About, WritableTxnMarker<'static>)>) {
     let (about, markers): (Vec<About>, Vec<_>) = markers.into_iter().unzip();
     let asked: Vec<Vec<(Box<str>, i32)>> = markers.iter().map(partitions_of).collect();
     let answered = {
-        let broker = Arc::downgrade(broker);
-        move |response: Option<WriteTxnMarkersResponse<'_>>| report_all(&broker, about, asked, response.as_ref())
+        let coordinators = Arc::downgrade(coordinators);
+        move |response: Option<WriteTxnMarkersResponse<'_>>| report_all(&coordinators, about, asked, response.as_ref())
     };
-    let image = broker.image();
-    let address = image.broker(node).and_then(|other| other.endpoint(&broker.inter_broker_listener));
+    let image = coordinators.context.image();
+    let address = image.broker(node).and_then(|other| other.endpoint(&coordinators.context.inter_broker_listener));
     let request = WriteTxnMarkersRequest { markers, ..WriteTxnMarkersRequest::default() };
     let outbound = Outbound::new(&request, WRITE_MARKERS_VERSION, WRITE_MARKERS_TIMEOUT).ok();
     let (Some((host, port)), Some(outbound)) = (address, outbound) else { return answered(None) };
     let address = Address { host: host.to_owned(), port };
-    broker.lanes.markers.ask(
+    coordinators.context.lanes.markers.ask(
         &address,
         outbound,
         Box::new(move |outcome| match outcome {
@@ -292,12 +294,12 @@ fn partitions_of(marker: &WritableTxnMarker<'_>) -> Vec<(Box<str>, i32)> {
 
 /// Reports what another node has said of each partition; what it has not said has failed.
 fn report_all(
-    broker: &Weak<Broker>,
+    coordinators: &Weak<Coordinators>,
     about: Vec<About>,
     asked: Vec<Vec<(Box<str>, i32)>>,
     response: Option<&WriteTxnMarkersResponse<'_>>,
 ) {
-    let Some(broker) = broker.upgrade() else { return };
+    let Some(coordinators) = coordinators.upgrade() else { return };
     for (about, asked) in about.into_iter().zip(asked) {
         let said = response.iter().flat_map(|response| &response.markers);
         let said = said.filter(|marker| marker.producer_id == about.transaction.0.0).flat_map(|marker| &marker.topics);
@@ -308,6 +310,6 @@ fn report_all(
             let code = codes.get(&(&*topic, index)).and_then(|code| ErrorCode::from_code(*code));
             (topic, index, code.unwrap_or(ErrorCode::NetworkException))
         });
-        about.report(&broker, outcome);
+        about.report(&coordinators, outcome);
     }
 }

@@ -1,27 +1,28 @@
 //! The errands that shards have left with their committed decisions, until the coordinators' thread does them.
 
-use super::{Driver, Hosted};
+use super::Driver;
+use super::Hosted;
 use parking_lot::Mutex;
 use std::sync::Arc;
 use types::LeaderEpoch;
 
 /// An errand and the shard that it is of.
-pub(crate) struct Errand<M: Hosted> {
+pub struct Errand<M: Hosted> {
     /// The shard's partition.
-    pub(crate) index: i32,
+    pub index: i32,
     /// The epoch that it was coordinated in.
-    pub(crate) epoch: LeaderEpoch,
+    pub epoch: LeaderEpoch,
     pub(crate) what: M::Errand,
 }
 
 /// The errands of all shards of one kind. Each shard has few: one for each of its transactions that ends.
-pub(crate) struct Outbox<M: Hosted> {
+pub struct Outbox<M: Hosted> {
     driver: Arc<Driver>,
     errands: Mutex<Vec<Errand<M>>>,
 }
 
 impl<M: Hosted> Outbox<M> {
-    pub(crate) fn new(driver: Arc<Driver>) -> Self {
+    pub fn new(driver: Arc<Driver>) -> Self {
         Self { driver, errands: Mutex::default() }
     }
 

@@ -7,13 +7,13 @@ use types::ProducerId;
 
 /// The unused rest of the current block.
 #[derive(Debug, Default)]
-pub(crate) struct ProducerIds {
+pub struct ProducerIds {
     rest: Mutex<Range<i64>>,
 }
 
 impl ProducerIds {
     /// The next id of the block; `None` when the block is used up.
-    pub(crate) fn next_cached(&self) -> Option<ProducerId> {
+    pub fn next_cached(&self) -> Option<ProducerId> {
         self.rest.lock().next().map(ProducerId)
     }
 

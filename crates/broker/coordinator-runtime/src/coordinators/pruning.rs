@@ -1,8 +1,9 @@
 //! Cuts the logs of the share coordinator, which are not compacted: now and then a shard writes all that it knows anew,
 //! and once that is committed, what stands before it is deleted.
 
-use super::{Answer, Hosted};
-use crate::broker::Broker;
+use super::Answer;
+use super::Hosted;
+use crate::Coordinators;
 use parking_lot::Mutex;
 use share_coordinator::ShareStates;
 use share_coordinator::coordinator::Reply;
@@ -30,21 +31,21 @@ struct State {
 
 /// The cuts of all shards of this node.
 #[derive(Default)]
-pub(crate) struct Cuts(Mutex<State>);
+pub struct Cuts(Mutex<State>);
 
 impl Cuts {
     /// Looks which logs can be cut. The coordinators' thread calls this again at the time that it returns.
-    pub(super) fn drive(&self, broker: &Broker) -> Option<Monotonic> {
-        let indexes = broker.share_states.indexes();
+    pub fn drive(&self, coordinators: &Coordinators) -> Option<Monotonic> {
+        let indexes = coordinators.share_states.indexes();
         if indexes.is_empty() {
             return None;
         }
-        let now = broker.clock.monotonic();
+        let now = coordinators.context.clock.monotonic();
         let mut state = self.0.lock();
         state.waiting.retain_mut(|cut| match cut.written.try_recv() {
             Err(TryRecvError::Empty) => true,
             Ok(Ok(_)) => {
-                delete(broker, cut);
+                delete(coordinators, cut);
                 false
             }
             // The shard has moved: its next leader cuts.
@@ -54,7 +55,7 @@ impl Cuts {
         state.due = Some(due);
         if due <= now {
             state.due = Some(now.plus_millis(LOOK_EVERY_MS));
-            let begun: Vec<Cut> = indexes.into_iter().filter_map(|index| begin(broker, index)).collect();
+            let begun: Vec<Cut> = indexes.into_iter().filter_map(|index| begin(coordinators, index)).collect();
             state.waiting.extend(begun);
         }
         let committed = (!state.waiting.is_empty()).then(|| now.plus_millis(COMMITTED_EVERY_MS));
@@ -63,9 +64,9 @@ impl Cuts {
 }
 
 /// Lets a shard write all anew, if its log is long enough for that.
-fn begin(broker: &Broker, index: i32) -> Option<Cut> {
+fn begin(coordinators: &Coordinators, index: i32) -> Option<Cut> {
     let mut begun = None;
-    let asked = broker.share_states.ask_if(
+    let asked = coordinators.share_states.ask_if(
         index,
         |partition| Ok(partition.log_end()),
         |states, now, ticket, effects, end| {
@@ -78,14 +79,14 @@ fn begin(broker: &Broker, index: i32) -> Option<Cut> {
     Some(Cut { index, end: begun?, written })
 }
 
-fn delete(broker: &Broker, cut: &Cut) {
-    let deleted = broker.partition_by_name(ShareStates::TOPIC, cut.index).and_then(|partition| {
+fn delete(coordinators: &Coordinators, cut: &Cut) {
+    let deleted = coordinators.manager.partition_by_name(ShareStates::TOPIC, cut.index).and_then(|partition| {
         partition.delete_records(Some(cut.end))?;
         Ok(partition.dir())
     });
     match deleted {
         // There is no need to wait: records that stay are deleted with the next cut.
-        Ok(dir) => drop(broker.log_dirs[dir].flusher.want_log_starts()),
+        Ok(dir) => drop(coordinators.manager.log_dirs[dir].flusher.want_log_starts()),
         Err(refusal) => tracing::warn!(%refusal, "{}-{} cannot be cut", ShareStates::TOPIC, cut.index),
     }
 }

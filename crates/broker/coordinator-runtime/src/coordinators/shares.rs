@@ -1,7 +1,9 @@
 //! The share coordinator: [`share_coordinator::ShareStates`] on `__share_group_state`.
 
-use super::{Coordinator, Driver, Hosted};
-use crate::partitions::Partitions;
+use super::Coordinator;
+use super::Driver;
+use super::Hosted;
+use partition::Partitions;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
 use metadata::MetadataImage;
@@ -35,11 +37,11 @@ impl Hosted for ShareStates {
 }
 
 /// The share coordinator of this node.
-pub(crate) type ShareCoordinator = Coordinator<ShareStates>;
+pub type ShareCoordinator = Coordinator<ShareStates>;
 
 impl ShareCoordinator {
     /// The coordinator of a node with these settings.
-    pub(crate) fn for_shares(
+    pub fn for_shares(
         clock: Arc<dyn Clock>,
         partitions: Arc<Partitions>,
         metrics: Arc<Metrics>,
@@ -51,13 +53,13 @@ impl ShareCoordinator {
     }
 
     /// Brings the metrics of its shards up to date.
-    pub(crate) fn measure(&self) {
+    pub fn measure(&self) {
         self.look(|_| {});
     }
 }
 
 /// The coordinator's settings out of a node's.
-pub(crate) fn share_settings(config: &NodeConfig) -> Settings {
+pub fn share_settings(config: &NodeConfig) -> Settings {
     let updates = config.number("share.coordinator.snapshot.update.records.per.snapshot");
     Settings { updates_per_snapshot: u32::try_from(updates).unwrap_or(0) }
 }

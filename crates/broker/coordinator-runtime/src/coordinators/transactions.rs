@@ -1,7 +1,9 @@
 //! The transaction coordinator: [`txn_coordinator::Transactions`] on `__transaction_state`.
 
-use super::{Coordinator, Driver, Hosted};
-use crate::partitions::Partitions;
+use super::Coordinator;
+use super::Driver;
+use super::Hosted;
+use partition::Partitions;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
 use metadata::{MetadataImage, TRANSACTION_VERSION};
@@ -39,11 +41,11 @@ impl Hosted for Transactions {
 }
 
 /// The transaction coordinator of this node.
-pub(crate) type TransactionCoordinator = Coordinator<Transactions>;
+pub type TransactionCoordinator = Coordinator<Transactions>;
 
 impl TransactionCoordinator {
     /// The coordinator of a node with these settings.
-    pub(crate) fn for_transactions(
+    pub fn for_transactions(
         clock: Arc<dyn Clock>,
         partitions: Arc<Partitions>,
         metrics: Arc<Metrics>,
@@ -55,7 +57,7 @@ impl TransactionCoordinator {
     }
 
     /// How many transactional ids there are in each state. Looks at all of them.
-    pub(crate) fn census(&self) -> BTreeMap<&'static str, u64> {
+    pub fn census(&self) -> BTreeMap<&'static str, u64> {
         let mut census: BTreeMap<&'static str, u64> = State::ALL.map(|state| (state.name(), 0)).into();
         self.look(|transactions| {
             for (_, entry) in transactions.entries() {
@@ -66,14 +68,14 @@ impl TransactionCoordinator {
     }
 
     /// Brings the metrics of transactions up to date.
-    pub(crate) fn measure(&self) {
+    pub fn measure(&self) {
         let metrics = Arc::clone(&self.metrics);
         self.census().into_iter().for_each(|(state, count)| metrics.transactions.ids.set(state, count));
     }
 }
 
 /// The coordinator's settings out of a node's.
-pub(crate) fn transaction_settings(config: &NodeConfig) -> Settings {
+pub fn transaction_settings(config: &NodeConfig) -> Settings {
     Settings {
         timeout_ms_max: i32::try_from(config.number("transaction.max.timeout.ms")).unwrap_or(i32::MAX),
         expiration_ms: config.number("transactional.id.expiration.ms"),

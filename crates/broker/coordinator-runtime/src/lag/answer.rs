@@ -1,9 +1,9 @@
 //! Reports for clients: a tagged field of ours in the answers of ListGroups and of the describe requests.
 
-use super::{count, log};
-use crate::broker::Broker;
+use super::count;
+use super::log;
+use crate::Coordinators;
 use crate::coordinators::GroupCoordinator;
-use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use consumer_lag::report::{self, Place};
 use consumer_lag::{Chunk, Trend};
@@ -13,9 +13,12 @@ use serde_json::{Value, json};
 use std::sync::Arc;
 
 /// Whether a request asks for reports.
-pub(crate) fn is_wanted(tags: &UnknownTags) -> bool {
+pub fn is_wanted(tags: &UnknownTags) -> bool {
     tags.get(GROUP_LAG).is_some()
 }
+
+/// Returns whether the caller may describe a topic.
+pub type MayDescribe<'a> = &'a dyn Fn(&str) -> bool;
 
 /// The part of a group's report that the caller wants.
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -46,31 +49,29 @@ impl Options {
 }
 
 /// The last sample of a group, as much as the caller may know; `None` before there is one.
-pub(crate) fn listed(broker: &Broker, caller: &Caller, group: &str) -> Option<Vec<u8>> {
-    let may_know = |topic: &str| caller.may(Operation::Describe, Resource::topic(topic));
-    let report = broker.histories.see(group, |history| report::listed(history, &may_know)).flatten();
+pub fn listed(coordinators: &Coordinators, may_know: MayDescribe<'_>, group: &str) -> Option<Vec<u8>> {
+    let report = coordinators.histories.see(group, |history| report::listed(history, &may_know)).flatten();
     report.map(|report| report.to_string().into_bytes())
 }
 
 /// A group counted now, with its history if `options` want one; `None` when it is not here any more. Topics that the
 /// caller may not know of are left out.
-pub(crate) async fn described(broker: &Arc<Broker>, caller: &Caller, group: &str, options: &[u8]) -> Option<Vec<u8>> {
+pub async fn described(coordinators: &Arc<Coordinators>, may_know: MayDescribe<'_>, group: &str, options: &[u8]) -> Option<Vec<u8>> {
     let report = match Options::parse(options) {
-        Ok(options) => describe(broker, caller, group, &options).await?,
+        Ok(options) => describe(coordinators, may_know, group, &options).await?,
         Err(why) => json!({"error": why}),
     };
     Some(report.to_string().into_bytes())
 }
 
-async fn describe(broker: &Arc<Broker>, caller: &Caller, group: &str, options: &Options) -> Option<Value> {
-    let (mut reading, owners) = count::group(broker, group)?;
-    let may_know = |topic: &str| caller.may(Operation::Describe, Resource::topic(topic));
+async fn describe(coordinators: &Arc<Coordinators>, may_know: MayDescribe<'_>, group: &str, options: &Options) -> Option<Value> {
+    let (mut reading, owners) = count::group(coordinators, group)?;
     let all = reading.topics.len();
     reading.topics.retain(|topic| may_know(&topic.name));
     let hidden = all - reading.topics.len();
     let id: Arc<str> = group.into();
     let mut counted: Vec<count::Place> = count::places(&id, &reading).collect();
-    count::count(broker, &mut counted, true).await;
+    count::count(coordinators, &mut counted, true).await;
     let places: Vec<Place<'_>> = counted
         .iter()
         .map(|place| Place {
@@ -82,12 +83,12 @@ async fn describe(broker: &Arc<Broker>, caller: &Caller, group: &str, options: &
             member: owners.get(&(Arc::clone(&place.topic), place.partition)).map(|member| &**member),
         })
         .collect();
-    let now = broker.clock.wall();
-    let kept = broker.histories.see(group, |history| (history.trend(), history.open().to_vec()));
+    let now = coordinators.context.clock.wall();
+    let kept = coordinators.histories.see(group, |history| (history.trend(), history.open().to_vec()));
     let (trend, mut chunks) = kept.unwrap_or_else(|| (Trend::of(std::iter::empty()), Vec::new()));
     let mut history = Vec::new();
     if options.since_ms > 0 {
-        chunks.extend(written(broker, group).await);
+        chunks.extend(written(coordinators, group).await);
         history = consumer_lag::history::series(&chunks, now.0, options.since_ms, options.topic.as_deref());
         history.retain(|series| may_know(&series.topic));
     }
@@ -101,8 +102,8 @@ async fn describe(broker: &Arc<Broker>, caller: &Caller, group: &str, options: &
 }
 
 /// The chunks that the log has of a group.
-async fn written(broker: &Broker, group: &str) -> Vec<Chunk> {
-    let image = broker.image();
+async fn written(coordinators: &Coordinators, group: &str) -> Vec<Chunk> {
+    let image = coordinators.context.image();
     let Ok(shard) = GroupCoordinator::shard_of(&image, group) else { return Vec::new() };
     if !log::exists(&image) {
         return Vec::new();
@@ -116,7 +117,7 @@ async fn written(broker: &Broker, group: &str) -> Vec<Chunk> {
             found.insert(key.to_vec(), chunk);
         }
     };
-    if let Err(why) = log::read(broker, shard, &mut see).await {
+    if let Err(why) = log::read(coordinators, shard, &mut see).await {
         tracing::warn!(group = %telemetry::shown(group), %why, "a part of a group's history cannot be read");
     }
     found.into_values().flatten().collect()

@@ -1,10 +1,9 @@
 //! Counts what groups have left, wherever the leaders of their partitions are.
 
 use super::leader;
-use crate::broker::Broker;
+use crate::Coordinators;
 use crate::coordinators::GroupCoordinator;
-use crate::replicas::address_of;
-use crate::request::pace::Pace;
+use node_context::Pace;
 use crate::shares::persister;
 use consumer_lag::question::OFFSETS_MAX;
 use consumer_lag::{Answer, Count, Log, Question};
@@ -36,24 +35,24 @@ const NO_COMMIT: i64 = -1;
 
 /// Where a group stands in a partition.
 #[derive(Clone, Debug)]
-pub(crate) struct Place {
-    pub(crate) group: Arc<str>,
-    pub(crate) topic: Arc<str>,
+pub struct Place {
+    pub group: Arc<str>,
+    pub topic: Arc<str>,
     id: Uuid,
-    pub(crate) partition: i32,
+    pub partition: i32,
     /// The group's offset; where a share group begins, once the share coordinator has told.
-    pub(crate) committed: Option<i64>,
+    pub committed: Option<i64>,
     is_share: bool,
     /// Records after its offset that a share group is done with.
     done: u64,
-    pub(crate) log: Option<Log>,
-    pub(crate) count: Count,
+    pub log: Option<Log>,
+    pub count: Count,
 }
 
 /// The groups that this node coordinates, by id, as far as they are `wanted`.
-pub(crate) fn groups(broker: &Broker, wanted: impl Fn(&str) -> bool) -> Vec<(Arc<str>, Reading)> {
+pub fn groups(coordinators: &Coordinators, wanted: impl Fn(&str) -> bool) -> Vec<(Arc<str>, Reading)> {
     let mut found = Vec::new();
-    broker.groups.see(|_, groups| {
+    coordinators.groups.see(|_, groups| {
         let wanted = groups.ids().filter(|id| wanted(id));
         found.extend(wanted.filter_map(|id| Some((Arc::clone(id), groups.reading(id)?))));
     });
@@ -62,15 +61,15 @@ pub(crate) fn groups(broker: &Broker, wanted: impl Fn(&str) -> bool) -> Vec<(Arc
 }
 
 /// A group that this node coordinates, and the member that reads each partition.
-pub(super) fn group(broker: &Broker, id: &str) -> Option<(Reading, Owners)> {
-    let index = GroupCoordinator::shard_of(&broker.quorum.borrowed_image(), id).ok()?;
+pub(super) fn group(coordinators: &Coordinators, id: &str) -> Option<(Reading, Owners)> {
+    let index = GroupCoordinator::shard_of(&coordinators.context.quorum.borrowed_image(), id).ok()?;
     let mut found = None;
-    broker.groups.see_one(index, |groups| found = groups.reading(id).map(|reading| (reading, groups.owners(id))));
+    coordinators.groups.see_one(index, |groups| found = groups.reading(id).map(|reading| (reading, groups.owners(id))));
     found
 }
 
 /// The partitions that a group reads, not counted yet.
-pub(crate) fn places<'a>(id: &'a Arc<str>, reading: &'a Reading) -> impl Iterator<Item = Place> + 'a {
+pub fn places<'a>(id: &'a Arc<str>, reading: &'a Reading) -> impl Iterator<Item = Place> + 'a {
     reading.topics.iter().flat_map(move |topic| {
         topic.partitions.iter().map(move |partition| Place {
             group: Arc::clone(id),
@@ -87,21 +86,21 @@ pub(crate) fn places<'a>(id: &'a Arc<str>, reading: &'a Reading) -> impl Iterato
 }
 
 /// Counts what is left in all of them. `is_exact` is for somebody who looks at one group: it takes longer.
-pub(crate) async fn count(broker: &Arc<Broker>, places: &mut [Place], is_exact: bool) {
+pub async fn count(coordinators: &Arc<Coordinators>, places: &mut [Place], is_exact: bool) {
     for place in places.iter_mut().filter(|place| place.is_share) {
-        ask_share_coordinator(broker, place).await;
+        ask_share_coordinator(coordinators, place).await;
     }
     let mut elsewhere: BTreeMap<NodeId, Vec<&mut Place>> = BTreeMap::new();
     // Groups at the same offset share one look at the log, as they do when another node leads.
     let mut here: BTreeMap<(Uuid, i32, i64), Option<Answer>> = BTreeMap::new();
-    let mut pace = Pace::new(&broker.clock);
+    let mut pace = Pace::new(&coordinators.context.clock);
     for place in places {
         pace.give_way().await;
-        match broker.leader_of(place.id, &place.topic, place.partition) {
-            Some((leader, _)) if leader == broker.node_id => {
+        match coordinators.context.leader_of(place.id, &place.topic, place.partition) {
+            Some((leader, _)) if leader == coordinators.context.node_id => {
                 let offset = place.committed.unwrap_or(NO_COMMIT);
                 let answer = here.entry((place.id, place.partition, offset)).or_insert_with(|| {
-                    let partition = broker.partitions.get(place.id, place.partition)?;
+                    let partition = coordinators.manager.partitions.get(place.id, place.partition)?;
                     // It refuses when the leader has just changed. The place then stays unreachable.
                     leader::answer(&partition, &Question { is_exact, offsets: vec![offset] }).ok()
                 });
@@ -111,7 +110,7 @@ pub(crate) async fn count(broker: &Arc<Broker>, places: &mut [Place], is_exact: 
             Some(_) | None => {}
         }
     }
-    ask_leaders(broker, elsewhere, is_exact).await;
+    ask_leaders(coordinators, elsewhere, is_exact).await;
 }
 
 impl Place {
@@ -122,9 +121,9 @@ impl Place {
 }
 
 /// A share group is where its first record is that nobody has dealt with; of those after it some may be done.
-async fn ask_share_coordinator(broker: &Arc<Broker>, place: &mut Place) {
+async fn ask_share_coordinator(coordinators: &Arc<Coordinators>, place: &mut Place) {
     let key = Key { group: Arc::clone(&place.group), topic: place.id, partition: place.partition };
-    match persister::ask_summary(broker, &key).await {
+    match persister::ask_summary(coordinators, &key).await {
         Ok(Said::Summary(summary)) if summary.start >= 0 => {
             place.committed = Some(summary.start);
             place.done = u64::try_from(summary.complete_count).unwrap_or(0);
@@ -140,7 +139,7 @@ type Asked<'p> = BTreeMap<(Arc<str>, i32), BTreeMap<i64, Vec<&'p mut Place>>>;
 
 /// Asks each leader once for all of its partitions, all leaders at the same time, and again where a partition has more
 /// offsets than a question.
-async fn ask_leaders(broker: &Broker, mut elsewhere: BTreeMap<NodeId, Vec<&mut Place>>, is_exact: bool) {
+async fn ask_leaders(coordinators: &Coordinators, mut elsewhere: BTreeMap<NodeId, Vec<&mut Place>>, is_exact: bool) {
     while !elsewhere.is_empty() {
         let (mut answers, mut left) = (Vec::new(), BTreeMap::<NodeId, Vec<&mut Place>>::new());
         for (leader, places) in elsewhere {
@@ -154,7 +153,7 @@ async fn ask_leaders(broker: &Broker, mut elsewhere: BTreeMap<NodeId, Vec<&mut P
                     left.entry(leader).or_default().push(place);
                 }
             }
-            if let Some(answer) = send(broker, leader, &asked, is_exact) {
+            if let Some(answer) = send(coordinators, leader, &asked, is_exact) {
                 answers.push((leader, asked, answer));
             }
         }
@@ -174,8 +173,8 @@ async fn ask_leaders(broker: &Broker, mut elsewhere: BTreeMap<NodeId, Vec<&mut P
 type Answering = oneshot::Receiver<Result<ResponseBody, network::PeerError>>;
 
 /// Sends the question; `None` when the leader's address is not known.
-fn send(broker: &Broker, leader: NodeId, asked: &Asked<'_>, is_exact: bool) -> Option<Answering> {
-    let address = address_of(broker, leader)?;
+fn send(coordinators: &Coordinators, leader: NodeId, asked: &Asked<'_>, is_exact: bool) -> Option<Answering> {
+    let address = coordinators.context.address_of(leader)?;
     let mut topics: Vec<ListOffsetsTopic<'_>> = Vec::new();
     for ((topic, partition), offsets) in asked {
         let question = Question { is_exact, offsets: offsets.keys().copied().collect() };
@@ -203,7 +202,7 @@ fn send(broker: &Broker, leader: NodeId, asked: &Asked<'_>, is_exact: bool) -> O
     let outbound = Outbound::new(&request, VERSION, TIMEOUT).expect("names of topics fit into this version");
     let (answered, answer) = oneshot::channel();
     // The asker may have gone.
-    broker.lanes.observation.ask(&address, outbound, Box::new(|outcome| drop(answered.send(outcome))));
+    coordinators.context.lanes.observation.ask(&address, outbound, Box::new(|outcome| drop(answered.send(outcome))));
     Some(answer)
 }
 

@@ -1,6 +1,8 @@
 //! Counts the records that groups have left in a partition that this node leads.
 
-use crate::partitions::partition::{Isolation, Partition, ReadRequest};
+use partition::partition::Isolation;
+use partition::partition::Partition;
+use partition::partition::ReadRequest;
 use consumer_lag::{Answer, Question, Readable, Walk};
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Refusal};
@@ -31,7 +33,7 @@ const WITH_ABORTED_MAX: i64 = 100_000;
 ///
 /// # Errors
 /// When another node leads.
-pub(crate) fn answer(partition: &Arc<Partition>, question: &Question) -> Result<Answer, Refusal> {
+pub fn answer(partition: &Arc<Partition>, question: &Question) -> Result<Answer, Refusal> {
     let log = partition.readable_range()?;
     let effort = if question.is_exact { EXACT } else { QUICK };
     let readable = question.offsets.iter().map(|offset| {

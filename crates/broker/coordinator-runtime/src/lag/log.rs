@@ -1,11 +1,10 @@
 //! The topic that the histories of groups are in: an ordinary compacted one, which any client may read and Kafka takes
 //! over with the rest. A group's records are in the partition whose number its partition of `__consumer_offsets` has.
 
-use crate::api::topics::create_topics::CREATE_TOPICS_VERSION;
-use crate::broker::Broker;
+use node_context::{CREATE_TOPICS_VERSION, GROUP_LAG_TOPIC as TOPIC};
+use crate::Coordinators;
 use crate::coordinators::Hosted;
-use crate::replicas::address_of;
-use crate::request::pace::Pace;
+use node_context::Pace;
 use consumer_lag::Record;
 use group_coordinator::Groups;
 use metadata::MetadataImage;
@@ -21,8 +20,6 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 use types::{ErrorCode, NodeId, Offset};
 
-/// Its name.
-pub(crate) const TOPIC: &str = "__thalweg_group_lag";
 const TIMEOUT: Duration = Duration::from_secs(5);
 /// Versions that name topics.
 const PRODUCE_VERSION: i16 = 11;
@@ -48,8 +45,8 @@ pub(super) fn exists(image: &MetadataImage) -> bool {
 
 /// Makes the topic with as many partitions as `__consumer_offsets` has, on the same nodes: mostly a group's coordinator
 /// leads both.
-pub(super) async fn create(broker: &Broker) -> Result<(), String> {
-    let image = broker.image();
+pub(super) async fn create(coordinators: &Coordinators) -> Result<(), String> {
+    let image = coordinators.context.image();
     let Some(offsets) = image.topics().by_name(Groups::TOPIC) else { return Ok(()) };
     let assignment =
         |(partition_index, partition): (i32, &metadata::PartitionRegistration)| CreatableReplicaAssignment {
@@ -71,7 +68,7 @@ pub(super) async fn create(broker: &Broker) -> Result<(), String> {
         ..CreatableTopic::default()
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
-    let asked = broker.controller.ask_wherever(CREATE_TOPICS_VERSION, &request, TIMEOUT).await;
+    let asked = coordinators.context.controller.ask_wherever(CREATE_TOPICS_VERSION, &request, TIMEOUT).await;
     let response = asked.map_err(|refusal| refusal.to_string())?;
     let Some(topic) = response.topics.first() else { return Err("the controller's answer is empty".to_owned()) };
     match ErrorCode::from_code(topic.error_code) {
@@ -82,12 +79,12 @@ pub(super) async fn create(broker: &Broker) -> Result<(), String> {
 }
 
 /// The leader of a partition; `None` where there is no such partition.
-fn leader(broker: &Broker, index: i32) -> Option<NodeId> {
-    broker.leader_of(types::Uuid::ZERO, TOPIC, index).map(|(leader, _)| leader)
+fn leader(coordinators: &Coordinators, index: i32) -> Option<NodeId> {
+    coordinators.context.leader_of(types::Uuid::ZERO, TOPIC, index).map(|(leader, _)| leader)
 }
 
 /// Writes records to a partition.
-pub(super) async fn write(broker: &Broker, index: i32, records: &[Record]) -> Result<(), String> {
+pub(super) async fn write(coordinators: &Coordinators, index: i32, records: &[Record]) -> Result<(), String> {
     let mut rest = records;
     while !rest.is_empty() {
         let mut bytes = 0;
@@ -98,34 +95,34 @@ pub(super) async fn write(broker: &Broker, index: i32, records: &[Record]) -> Re
         };
         let (batch, after) = rest.split_at(rest.iter().take_while(|record| fits(record)).count().max(1));
         rest = after;
-        append(broker, index, batch_of(broker, batch)).await?;
+        append(coordinators, index, batch_of(coordinators, batch)).await?;
     }
     Ok(())
 }
 
-fn batch_of(broker: &Broker, records: &[Record]) -> Vec<u8> {
+fn batch_of(coordinators: &Coordinators, records: &[Record]) -> Vec<u8> {
     let compression = Compression { codec: Codec::Zstd, level: None };
     let mut batch = BatchBuilder::new(BatchOptions { compression, ..BatchOptions::default() });
-    let timestamp = broker.clock.wall();
+    let timestamp = coordinators.context.clock.wall();
     for Record { key, value } in records {
         batch.append(&NewRecord { timestamp, key: Some(key), value: value.as_deref(), ..NewRecord::default() });
     }
     batch.build()
 }
 
-async fn append(broker: &Broker, index: i32, batch: Vec<u8>) -> Result<(), String> {
-    let leader = leader(broker, index).ok_or("there is no such partition")?;
-    if leader == broker.node_id {
-        let partition = broker.partition_by_name(TOPIC, index).map_err(|refusal| refusal.to_string())?;
-        let appended = partition.append_internal(&batch, broker.clock.wall());
+async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Result<(), String> {
+    let leader = leader(coordinators, index).ok_or("there is no such partition")?;
+    if leader == coordinators.context.node_id {
+        let partition = coordinators.manager.partition_by_name(TOPIC, index).map_err(|refusal| refusal.to_string())?;
+        let appended = partition.append_internal(&batch, coordinators.context.clock.wall());
         return appended.map(drop).map_err(|refusal| refusal.to_string());
     }
-    let address = address_of(broker, leader).ok_or("its leader cannot be reached")?;
+    let address = coordinators.context.address_of(leader).ok_or("its leader cannot be reached")?;
     let records = Records::Bytes(batch.into());
     let data = PartitionProduceData { index, records, ..PartitionProduceData::default() };
     let topic = TopicProduceData { name: TOPIC.into(), partition_data: vec![data], ..TopicProduceData::default() };
     let request = ProduceRequest { acks: 1, timeout_ms: 5_000, topic_data: vec![topic], ..ProduceRequest::default() };
-    let asked = broker.lanes.observation.exchange(&address, &request, PRODUCE_VERSION, TIMEOUT, |response| {
+    let asked = coordinators.context.lanes.observation.exchange(&address, &request, PRODUCE_VERSION, TIMEOUT, |response| {
         let mut answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
         answers.next().map(|one| one.error_code)
     });
@@ -139,10 +136,10 @@ async fn append(broker: &Broker, index: i32, batch: Vec<u8>) -> Result<(), Strin
 type See<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
 
 /// Shows each record of a partition, in their order.
-pub(super) async fn read(broker: &Broker, index: i32, see: &mut See<'_>) -> Result<(), String> {
-    let (mut at, mut scratch, mut pace) = (Offset(0), Scratch::default(), Pace::new(&broker.clock));
+pub(super) async fn read(coordinators: &Coordinators, index: i32, see: &mut See<'_>) -> Result<(), String> {
+    let (mut at, mut scratch, mut pace) = (Offset(0), Scratch::default(), Pace::new(&coordinators.context.clock));
     loop {
-        let bytes = read_some(broker, index, &mut at).await?;
+        let bytes = read_some(coordinators, index, &mut at).await?;
         let before = at;
         for batch in Batches::new(&bytes).map_while(Result::ok) {
             at = batch.header.next_offset();
@@ -160,17 +157,17 @@ pub(super) async fn read(broker: &Broker, index: i32, see: &mut See<'_>) -> Resu
 }
 
 /// Some bytes from an offset on; none at the end. A log that begins later is read from its start.
-async fn read_some(broker: &Broker, index: i32, at: &mut Offset) -> Result<Vec<u8>, String> {
-    let leader = leader(broker, index).ok_or("there is no such partition")?;
-    if leader == broker.node_id {
-        let partition = broker.partition_by_name(TOPIC, index).map_err(|refusal| refusal.to_string())?;
+async fn read_some(coordinators: &Coordinators, index: i32, at: &mut Offset) -> Result<Vec<u8>, String> {
+    let leader = leader(coordinators, index).ok_or("there is no such partition")?;
+    if leader == coordinators.context.node_id {
+        let partition = coordinators.manager.partition_by_name(TOPIC, index).map_err(|refusal| refusal.to_string())?;
         *at = partition.log_start_offset().max(*at);
         if *at >= partition.log_end() {
             return Ok(Vec::new());
         }
         return partition.read_own(*at, READ_BYTES).map_err(|refusal| refusal.to_string());
     }
-    let address = address_of(broker, leader).ok_or("its leader cannot be reached")?;
+    let address = coordinators.context.address_of(leader).ok_or("its leader cannot be reached")?;
     let wanted = FetchPartition {
         partition: index,
         fetch_offset: at.0,
@@ -179,7 +176,7 @@ async fn read_some(broker: &Broker, index: i32, at: &mut Offset) -> Result<Vec<u
     };
     let topic = FetchTopic { topic: TOPIC.into(), partitions: vec![wanted], ..FetchTopic::default() };
     let request = FetchRequest { max_bytes: READ_BYTES as i32, topics: vec![topic], ..FetchRequest::default() };
-    let asked = broker.lanes.observation.exchange(&address, &request, FETCH_VERSION, TIMEOUT, |response| {
+    let asked = coordinators.context.lanes.observation.exchange(&address, &request, FETCH_VERSION, TIMEOUT, |response| {
         let mut answers = response.responses.into_iter().flat_map(|topic| topic.partitions);
         answers.next().map(|one| {
             let bytes = if let Records::Bytes(bytes) = &one.records { bytes.to_vec() } else { Vec::new() };

@@ -3,9 +3,10 @@
 //! Groups take turns, so that a thousand of them are no load that comes once a minute. A history is written over what
 //! is there already, so a shard's log is read before the first of its groups is sampled.
 
-use super::count::{self, Place};
+use super::count;
+use super::count::Place;
 use super::log;
-use crate::broker::Broker;
+use crate::Coordinators;
 use consumer_lag::history::{MINUTE_MS, forget};
 use consumer_lag::{Chunk, Count, GroupHistory, Record};
 use group_coordinator::Reading;
@@ -31,7 +32,7 @@ const TURNS_MS: i64 = 50_000;
 
 /// The histories of the groups that this node coordinates.
 #[derive(Default)]
-pub(crate) struct Histories(Mutex<State>);
+pub struct Histories(Mutex<State>);
 
 #[derive(Default)]
 struct State {
@@ -66,11 +67,11 @@ impl Histories {
 }
 
 /// Samples until the node stops, and then writes what is not written yet.
-pub(crate) async fn run(broker: Arc<Broker>, ended: oneshot::Receiver<()>) {
+pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) {
     let sampling = async {
         loop {
             tokio::time::sleep(LOOK).await;
-            turn(&broker).await;
+            turn(&coordinators).await;
         }
     };
     tokio::select! {
@@ -78,32 +79,32 @@ pub(crate) async fn run(broker: Arc<Broker>, ended: oneshot::Receiver<()>) {
         _ = ended => {}
     }
     // A node that has written nothing yet makes no topic for a few minutes.
-    if log::exists(&broker.image()) {
-        broker.histories.0.lock().close(|_| true);
-        if tokio::time::timeout(FLUSH_MAX, write(&broker)).await.is_err() {
+    if log::exists(&coordinators.context.image()) {
+        coordinators.histories.0.lock().close(|_| true);
+        if tokio::time::timeout(FLUSH_MAX, write(&coordinators)).await.is_err() {
             tracing::warn!("the last minutes of the lag of groups are not written: the node stops");
         }
     }
 }
 
 /// Samples the groups whose minute is over, and writes the chunks that are full.
-async fn turn(broker: &Arc<Broker>) {
-    let now = broker.clock.wall();
-    let (due, unread) = broker.histories.0.lock().look(broker, now);
+async fn turn(coordinators: &Arc<Coordinators>) {
+    let now = coordinators.context.clock.wall();
+    let (due, unread) = coordinators.histories.0.lock().look(coordinators, now);
     for shard in unread {
-        resume(broker, shard, now).await;
+        resume(coordinators, shard, now).await;
     }
     let mut places: Vec<Place> = due.iter().flat_map(|due| count::places(&due.id, &due.reading)).collect();
-    count::count(broker, &mut places, false).await;
+    count::count(coordinators, &mut places, false).await;
     let mut counts: BTreeMap<Arc<str>, BTreeMap<Arc<str>, Vec<Count>>> = BTreeMap::new();
     for place in places {
         counts.entry(place.group).or_default().entry(place.topic).or_default().push(place.count);
     }
     {
-        let mut state = broker.histories.0.lock();
+        let mut state = coordinators.histories.0.lock();
         due.iter().for_each(|due| state.sample(due, now, &counts.remove(&due.id).unwrap_or_default()));
     }
-    write(broker).await;
+    write(coordinators).await;
 }
 
 /// When a group's last turn was, by its place in the minute: some of them at each second.
@@ -118,9 +119,9 @@ fn turn_of(id: &str, now: Timestamp) -> i64 {
 impl State {
     /// The groups whose turn it is, and the shards whose log has to be read. Groups and shards that are not here any
     /// more are closed.
-    fn look(&mut self, broker: &Broker, now: Timestamp) -> (Vec<Due>, Vec<i32>) {
+    fn look(&mut self, coordinators: &Coordinators, now: Timestamp) -> (Vec<Due>, Vec<i32>) {
         let (mut due, mut here) = (Vec::new(), BTreeSet::new());
-        broker.groups.see(|index, groups| {
+        coordinators.groups.see(|index, groups| {
             here.insert(index);
             let shard = self.shards.entry(index).or_default();
             for (id, _) in shard.groups.extract_if(.., |id, _| groups.group(id).is_none()) {
@@ -157,13 +158,13 @@ impl State {
 }
 
 /// Reads the chunks that the log has of a shard's groups, to go on with them.
-async fn resume(broker: &Broker, index: i32, now: Timestamp) {
+async fn resume(coordinators: &Coordinators, index: i32, now: Timestamp) {
     let mut records: BTreeMap<Vec<u8>, Option<Vec<u8>>> = BTreeMap::new();
-    if log::exists(&broker.quorum.committed_image()) {
+    if log::exists(&coordinators.context.quorum.committed_image()) {
         let mut see = |key: &[u8], value: Option<&[u8]>| drop(records.insert(key.to_vec(), value.map(<[u8]>::to_vec)));
-        if let Err(why) = log::read(broker, index, &mut see).await {
+        if let Err(why) = log::read(coordinators, index, &mut see).await {
             tracing::debug!(index, %why, "the history of the lag of groups cannot be read");
-            let mut state = broker.histories.0.lock();
+            let mut state = coordinators.histories.0.lock();
             let Some(shard) = state.shards.get_mut(&index) else { return };
             shard.failures += 1;
             if shard.failures >= READS_MAX {
@@ -180,8 +181,8 @@ async fn resume(broker: &Broker, index: i32, now: Timestamp) {
         }
     }
     let mut known: Option<BTreeSet<Arc<str>>> = None;
-    broker.groups.see_one(index, |groups| known = Some(groups.ids().cloned().collect()));
-    let mut state = broker.histories.0.lock();
+    coordinators.groups.see_one(index, |groups| known = Some(groups.ids().cloned().collect()));
+    let mut state = coordinators.histories.0.lock();
     let State { shards, unwritten } = &mut *state;
     // When the shard has moved meanwhile, nothing is known of its groups: they must not be taken for deleted.
     let Some((shard, known)) = shards.get_mut(&index).zip(known) else { return };
@@ -196,26 +197,26 @@ async fn resume(broker: &Broker, index: i32, now: Timestamp) {
 }
 
 /// Writes the records that are due. Those that a partition does not take are tried again with the next turn.
-async fn write(broker: &Broker) {
-    let unwritten = std::mem::take(&mut broker.histories.0.lock().unwritten);
+async fn write(coordinators: &Coordinators) {
+    let unwritten = std::mem::take(&mut coordinators.histories.0.lock().unwritten);
     if unwritten.is_empty() {
         return;
     }
-    if !log::exists(&broker.image()) {
+    if !log::exists(&coordinators.context.image()) {
         // Where nothing was written, nothing has to be forgotten.
         if unwritten.iter().all(|(_, record)| record.value.is_none()) {
             return;
         }
-        if let Err(why) = log::create(broker).await {
+        if let Err(why) = log::create(coordinators).await {
             tracing::warn!(%why, "the topic for the lag of groups cannot be made");
         }
     }
     let mut by_shard: BTreeMap<i32, Vec<Record>> = BTreeMap::new();
     unwritten.into_iter().for_each(|(shard, record)| by_shard.entry(shard).or_default().push(record));
     for (shard, records) in by_shard {
-        if let Err(why) = log::write(broker, shard, &records).await {
+        if let Err(why) = log::write(coordinators, shard, &records).await {
             tracing::debug!(shard, %why, "the history of the lag of groups cannot be written");
-            let mut state = broker.histories.0.lock();
+            let mut state = coordinators.histories.0.lock();
             // Before what was sampled since: of two records of a key the later one holds.
             records.into_iter().rev().for_each(|record| state.unwritten.push_front((shard, record)));
             let excess = state.unwritten.len().saturating_sub(UNWRITTEN_MAX);
@@ -226,7 +227,9 @@ async fn write(broker: &Broker) {
 
 #[cfg(test)]
 mod tests {
-    use super::{TURNS_MS, Timestamp, turn_of};
+    use super::TURNS_MS;
+    use super::Timestamp;
+    use super::turn_of;
     use std::collections::BTreeSet;
 
     #[test]

@@ -1,38 +1,38 @@
 //! The members whose sessions were begun on a connection. When it ends, others may have what they held.
 
-use crate::broker::Broker;
+use crate::Coordinators;
 use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::{Arc, Weak};
 
 /// The share sessions of one connection.
-pub(crate) struct Connection {
-    broker: Weak<Broker>,
+pub struct Connection {
+    coordinators: Weak<Coordinators>,
     number: u64,
     members: BTreeSet<(Arc<str>, Arc<str>)>,
 }
 
 impl Connection {
-    pub(crate) fn new(broker: &Arc<Broker>) -> Self {
-        Self { broker: Arc::downgrade(broker), number: broker.shares.next_connection(), members: BTreeSet::new() }
+    pub fn new(coordinators: &Arc<Coordinators>) -> Self {
+        Self { coordinators: Arc::downgrade(coordinators), number: coordinators.shares.next_connection(), members: BTreeSet::new() }
     }
 
     /// Its number among all that members have fetched on.
-    pub(crate) fn number(&self) -> u64 {
+    pub fn number(&self) -> u64 {
         self.number
     }
 
     /// A member has begun its session here. A client has one or few.
-    pub(crate) fn add(&mut self, group: &Arc<str>, member: &Arc<str>) {
+    pub fn add(&mut self, group: &Arc<str>, member: &Arc<str>) {
         self.members.insert((Arc::clone(group), Arc::clone(member)));
     }
 }
 
 impl Drop for Connection {
     fn drop(&mut self) {
-        let Some(broker) = self.broker.upgrade() else { return };
+        let Some(coordinators) = self.coordinators.upgrade() else { return };
         for (group, member) in &self.members {
-            broker.shares.leave(&broker, group, member, Some(self.number));
+            coordinators.shares.leave(&coordinators, group, member, Some(self.number));
         }
     }
 }

@@ -9,9 +9,11 @@
 
 use super::Held;
 use super::persister;
-use crate::broker::{Broker, broker_config};
-use crate::partitions::partition::{Isolation, Partition, ReadRequest};
-use crate::replicas::address_of;
+use crate::Coordinators;
+use node_context::broker_config;
+use partition::partition::Isolation;
+use partition::partition::Partition;
+use partition::partition::ReadRequest;
 use authorizer::{Action, Operation, Principal, Resource};
 use config::NodeConfig;
 use controller::DeadLetterAuthor;
@@ -45,8 +47,8 @@ const HEADER_BYTES: usize = 1024;
 
 /// Where a group's letters go.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) struct Target {
-    pub(crate) topic: Arc<str>,
+pub struct Target {
+    pub topic: Arc<str>,
     /// Whether they have the key and value of their records.
     pub(crate) copies: bool,
 }
@@ -69,21 +71,21 @@ type Copied = (Option<Vec<u8>>, Option<Vec<u8>>);
 
 impl Letters {
     /// Takes letters that are known to be dead.
-    pub(super) fn add(&self, broker: &Broker, held: &Arc<Held>, dead: impl IntoIterator<Item = DeadLetters>) {
-        let due = broker.clock.monotonic();
+    pub(super) fn add(&self, coordinators: &Coordinators, held: &Arc<Held>, dead: impl IntoIterator<Item = DeadLetters>) {
+        let due = coordinators.context.clock.monotonic();
         let letter = |dead: DeadLetters| Letter { held: Arc::clone(held), dead, attempts: 0, due, appended: None };
         let letters: Vec<Letter> = dead.into_iter().flat_map(portions).map(letter).collect();
         if !letters.is_empty() {
             self.0.lock().extend(letters);
-            broker.driver.wake_now();
+            coordinators.driver.wake_now();
         }
     }
 
     /// Writes what is due. Returns when the next one is.
-    pub(super) fn drive(&self, broker: &Arc<Broker>) -> Option<Monotonic> {
-        let now = broker.clock.monotonic();
+    pub(super) fn drive(&self, coordinators: &Arc<Coordinators>) -> Option<Monotonic> {
+        let now = coordinators.context.clock.monotonic();
         let due: Vec<Letter> = self.0.lock().extract_if(.., |letter| letter.due <= now).collect();
-        due.into_iter().for_each(|letter| letter.write(broker));
+        due.into_iter().for_each(|letter| letter.write(coordinators));
         self.0.lock().iter().map(|letter| letter.due).min()
     }
 }
@@ -114,40 +116,40 @@ pub(super) fn refusal(config: &NodeConfig, image: &MetadataImage, topic: &str) -
 }
 
 impl Letter {
-    fn write(mut self, broker: &Arc<Broker>) {
+    fn write(mut self, coordinators: &Arc<Coordinators>) {
         if let Some((partition, awaited)) = self.appended.take() {
-            return self.await_commit(broker, partition, awaited);
+            return self.await_commit(coordinators, partition, awaited);
         }
-        let image = broker.image();
-        let Some(target) = broker.shares.settings(&image, &self.held.key.group).letters else {
-            return self.give_up(broker, "the group has no topic for dead letters any more");
+        let image = coordinators.context.image();
+        let Some(target) = coordinators.shares.settings(&image, &self.held.key.group).letters else {
+            return self.give_up(coordinators, "the group has no topic for dead letters any more");
         };
-        if let Some(why) = refusal(&broker.config, &image, &target.topic) {
-            return self.give_up(broker, &format!("{} does not take dead letters: {why}", target.topic));
+        if let Some(why) = refusal(&coordinators.context.config, &image, &target.topic) {
+            return self.give_up(coordinators, &format!("{} does not take dead letters: {why}", target.topic));
         }
-        if let Err(why) = self.authorize(broker, &image, &target) {
-            return self.give_up(broker, &why);
+        if let Err(why) = self.authorize(coordinators, &image, &target) {
+            return self.give_up(coordinators, &why);
         }
-        let Some((index, leader)) = self.destination(&image, &target.topic) else { return self.again(broker) };
-        let batch = self.batch(broker, &image, &target);
-        if leader != broker.node_id {
-            return self.send(broker, leader, &target.topic, index, batch);
+        let Some((index, leader)) = self.destination(&image, &target.topic) else { return self.again(coordinators) };
+        let batch = self.batch(coordinators, &image, &target);
+        if leader != coordinators.context.node_id {
+            return self.send(coordinators, leader, &target.topic, index, batch);
         }
-        match append(broker, &target.topic, index, &batch) {
-            Ok((partition, Some(awaited))) => self.await_commit(broker, partition, awaited),
-            Ok((_, None)) => self.done(broker, true),
-            Err(refusal) => self.on_outcome(broker, refusal.code),
+        match append(coordinators, &target.topic, index, &batch) {
+            Ok((partition, Some(awaited))) => self.await_commit(coordinators, partition, awaited),
+            Ok((_, None)) => self.done(coordinators, true),
+            Err(refusal) => self.on_outcome(coordinators, refusal.code),
         }
     }
 
     /// Checks that the user who configured the dead-letter topic may write to it, and may read what is copied.
-    fn authorize(&self, broker: &Broker, image: &MetadataImage, target: &Target) -> Result<(), String> {
+    fn authorize(&self, coordinators: &Coordinators, image: &MetadataImage, target: &Target) -> Result<(), String> {
         let Some(author) = DeadLetterAuthor::of_group(image, &self.held.key.group) else { return Ok(()) };
         let principal = Principal::parse(&author.principal).ok_or("the group's dead-letter author is no principal")?;
         let copied = target.copies.then_some((Operation::Read, &*self.held.partition.tp.topic));
         for (operation, topic) in [(Operation::Write, &*target.topic)].into_iter().chain(copied) {
             let action = Action { principal, host: author.host, operation, resource: Resource::topic(topic) };
-            if !broker.rights.authorize_deferred("DeadLetterQueue", &action) {
+            if !(coordinators.authorize_dead_letters)(&action) {
                 return Err(format!(
                     "{principal}, who configured them, is not authorized to {operation} topic {topic}"
                 ));
@@ -163,57 +165,57 @@ impl Letter {
         Some((index, topic.partition(index)?.leader))
     }
 
-    fn send(self, broker: &Arc<Broker>, leader: NodeId, topic: &str, index: i32, batch: Vec<u8>) {
-        let Some(address) = address_of(broker, leader) else { return self.again(broker) };
+    fn send(self, coordinators: &Arc<Coordinators>, leader: NodeId, topic: &str, index: i32, batch: Vec<u8>) {
+        let Some(address) = coordinators.context.address_of(leader) else { return self.again(coordinators) };
         let partition = PartitionProduceData { index, records: Records::Bytes(batch.into()), ..Default::default() };
         let topic = TopicProduceData { name: topic.into(), partition_data: vec![partition], ..Default::default() };
         let request = ProduceRequest { acks: -1, timeout_ms: 5_000, topic_data: vec![topic], ..Default::default() };
         let outbound = match Outbound::new(&request, VERSION, TIMEOUT) {
             Ok(outbound) => outbound,
-            Err(error) => return self.give_up(broker, &error.to_string()),
+            Err(error) => return self.give_up(coordinators, &error.to_string()),
         };
-        let sender = Arc::clone(broker);
+        let sender = Arc::clone(coordinators);
         let answered = move |response: Result<network::ResponseBody, network::PeerError>| match response {
             Ok(body) => self.on_outcome(&sender, outcome(&body)),
             Err(_) => self.again(&sender),
         };
-        broker.lanes.shares.ask(&address, outbound, Box::new(answered));
+        coordinators.context.lanes.shares.ask(&address, outbound, Box::new(answered));
     }
 
-    fn await_commit(mut self, broker: &Arc<Broker>, partition: Arc<Partition>, awaited: Awaited) {
+    fn await_commit(mut self, coordinators: &Arc<Coordinators>, partition: Arc<Partition>, awaited: Awaited) {
         match partition.is_committed(awaited) {
-            Ok(true) => self.done(broker, true),
+            Ok(true) => self.done(coordinators, true),
             Ok(false) => {
                 self.appended = Some((partition, awaited));
-                self.schedule(broker, COMMIT_CHECK_MS);
+                self.schedule(coordinators, COMMIT_CHECK_MS);
             }
-            Err(refusal) => self.on_outcome(broker, refusal.code),
+            Err(refusal) => self.on_outcome(coordinators, refusal.code),
         }
     }
 
-    fn on_outcome(self, broker: &Arc<Broker>, code: ErrorCode) {
+    fn on_outcome(self, coordinators: &Arc<Coordinators>, code: ErrorCode) {
         let DeadLetters { first, last, .. } = self.dead;
         match code {
-            ErrorCode::None => self.done(broker, true),
+            ErrorCode::None => self.done(coordinators, true),
             ErrorCode::NotLeaderOrFollower
             | ErrorCode::UnknownTopicOrPartition
             | ErrorCode::NotEnoughReplicas
             | ErrorCode::NotEnoughReplicasAfterAppend
             | ErrorCode::KafkaStorageError
-            | ErrorCode::RequestTimedOut => self.again(broker),
+            | ErrorCode::RequestTimedOut => self.again(coordinators),
             ErrorCode::MessageTooLarge | ErrorCode::RecordListTooLarge if first < last => {
                 let middle = first + (last - first) / 2;
                 let halves =
                     [DeadLetters { last: middle, ..self.dead }, DeadLetters { first: middle + 1, ..self.dead }];
-                broker.shares.letters.add(broker, &self.held, halves);
+                coordinators.shares.letters.add(coordinators, &self.held, halves);
             }
-            code => self.give_up(broker, &format!("the dead-letter topic rejected them with {}", code.name())),
+            code => self.give_up(coordinators, &format!("the dead-letter topic rejected them with {}", code.name())),
         }
     }
 
-    fn batch(&self, broker: &Broker, image: &MetadataImage, target: &Target) -> Vec<u8> {
+    fn batch(&self, coordinators: &Coordinators, image: &MetadataImage, target: &Target) -> Vec<u8> {
         let (key, dead) = (&self.held.key, &self.dead);
-        let mut copied = if target.copies { self.copied(broker) } else { BTreeMap::new() };
+        let mut copied = if target.copies { self.copied(coordinators) } else { BTreeMap::new() };
         let source = image.topics().by_id(key.topic).map_or_else(|| key.topic.to_string(), |of| of.name().to_string());
         let why = match dead.is_rejected {
             true => "Offset rejected by client.",
@@ -233,16 +235,16 @@ impl Letter {
             ];
             let headers = headers.map(|(key, value)| Header { key, value: Some(value.as_bytes()) });
             let (key, value) = copied.remove(&offset).unwrap_or_default();
-            let timestamp = Timestamp(broker.clock.wall().0);
+            let timestamp = Timestamp(coordinators.context.clock.wall().0);
             batch.append(&NewRecord { timestamp, key: key.as_deref(), value: value.as_deref(), headers: &headers });
         }
         batch.build()
     }
 
     /// The keys and values that are still there.
-    fn copied(&self, broker: &Broker) -> BTreeMap<i64, Copied> {
+    fn copied(&self, coordinators: &Coordinators) -> BTreeMap<i64, Copied> {
         let (mut copied, mut at, mut scratch) = (BTreeMap::new(), self.dead.first, Vec::new());
-        let mut left = broker.config.request_bytes_max / 2;
+        let mut left = coordinators.context.config.request_bytes_max / 2;
         while at <= self.dead.last {
             let Some(bytes) = self.read(at) else { break };
             let mut rest = &*bytes;
@@ -288,50 +290,50 @@ impl Letter {
         Some(bytes)
     }
 
-    fn again(mut self, broker: &Arc<Broker>) {
+    fn again(mut self, coordinators: &Arc<Coordinators>) {
         self.attempts += 1;
         if self.attempts >= ATTEMPTS_MAX {
-            return self.give_up(broker, "the topic's leader cannot be reached");
+            return self.give_up(coordinators, "the topic's leader cannot be reached");
         }
-        self.schedule(broker, PAUSE_MS);
+        self.schedule(coordinators, PAUSE_MS);
     }
 
-    fn schedule(mut self, broker: &Broker, delay_ms: i64) {
-        self.due = broker.clock.monotonic().plus_millis(delay_ms);
+    fn schedule(mut self, coordinators: &Coordinators, delay_ms: i64) {
+        self.due = coordinators.context.clock.monotonic().plus_millis(delay_ms);
         let due = self.due;
-        broker.shares.letters.0.lock().push(self);
-        broker.driver.wake_by(Some(due));
+        coordinators.shares.letters.0.lock().push(self);
+        coordinators.driver.wake_by(Some(due));
     }
 
-    fn give_up(self, broker: &Arc<Broker>, why: &str) {
+    fn give_up(self, coordinators: &Arc<Coordinators>, why: &str) {
         let DeadLetters { first, last, .. } = self.dead;
         tracing::error!(share = %self.held.key, first, last, "dead letters are lost: {why}");
-        self.done(broker, false);
+        self.done(coordinators, false);
     }
 
     /// The group is done with the records, whatever became of the letters.
-    fn done(self, broker: &Arc<Broker>, is_written: bool) {
-        let metrics = &broker.metrics.shares;
+    fn done(self, coordinators: &Arc<Coordinators>, is_written: bool) {
+        let metrics = &coordinators.context.metrics.shares;
         let count = if is_written { &metrics.dead_letters_written } else { &metrics.dead_letters_lost };
         count.add(self.dead.last.abs_diff(self.dead.first) + 1);
         // When its leader has moved, the next one writes them again.
-        let buried = self.held.with(broker, |share| (share.buried(&self.dead), true));
+        let buried = self.held.with(coordinators, |share| (share.buried(&self.dead), true));
         if let Some(write) = buried.ok().flatten().flatten() {
-            persister::send(broker, &self.held.key, self.held.written(&write));
+            persister::send(coordinators, &self.held.key, self.held.written(&write));
         }
-        broker.shares.forget_unread(broker, &self.held);
+        coordinators.shares.forget_unread(coordinators, &self.held);
     }
 }
 
 /// Validates a batch and appends it to a partition that this broker leads. Returns what remains to be committed.
 fn append(
-    broker: &Broker,
+    coordinators: &Coordinators,
     topic: &str,
     index: i32,
     batch: &[u8],
 ) -> Result<(Arc<Partition>, Option<Awaited>), Refusal> {
-    let partition = broker.partition_by_name(topic, index)?;
-    let policy = partition.produce_policy(broker.clock.wall());
+    let partition = coordinators.manager.partition_by_name(topic, index)?;
+    let policy = partition.produce_policy(coordinators.context.clock.wall());
     let mut scratch = Scratch::default();
     let batch = record::validate(batch, &policy, &mut scratch);
     let batch = batch.map_err(|rejection| Refusal::new(rejection.code, rejection.message))?;

@@ -1,9 +1,11 @@
 //! A partition that this node leads, as one share group reads it.
 
-use super::persister::{self, Ask};
+use super::persister;
+use super::persister::Ask;
 use super::settings::Reset;
-use crate::broker::Broker;
-use crate::partitions::partition::{Partition, Signal};
+use crate::Coordinators;
+use partition::partition::Partition;
+use partition::partition::Signal;
 use parking_lot::Mutex;
 use share_coordinator::coordinator::{NO_START, Reply};
 use share_coordinator::{Key, SharePartition, Write, Written};
@@ -33,11 +35,11 @@ impl State {
 }
 
 /// A partition as one share group reads it.
-pub(crate) struct Held {
-    pub(crate) key: Key,
-    pub(crate) partition: Arc<Partition>,
+pub struct Held {
+    pub key: Key,
+    pub partition: Arc<Partition>,
     /// The epoch that this node leads it in.
-    pub(crate) epoch: LeaderEpoch,
+    pub epoch: LeaderEpoch,
     state: Mutex<State>,
     /// When a lock may run out; the end of time for none.
     deadline: AtomicU64,
@@ -64,14 +66,14 @@ impl Held {
     }
 
     /// Tells `signal` once when records are given back.
-    pub(crate) fn watch(&self, signal: &Arc<Signal>) {
+    pub fn watch(&self, signal: &Arc<Signal>) {
         let mut state = self.state.lock();
         if !state.readers.iter().any(|known| Arc::ptr_eq(known, signal)) {
             state.readers.push(Arc::clone(signal));
         }
     }
 
-    pub(crate) fn forget(&self, signal: &Arc<Signal>) {
+    pub fn forget(&self, signal: &Arc<Signal>) {
         self.state.lock().readers.retain(|known| !Arc::ptr_eq(known, signal));
     }
 
@@ -80,9 +82,9 @@ impl Held {
     ///
     /// # Errors
     /// Why it cannot be read.
-    pub(crate) fn with<T>(
+    pub fn with<T>(
         &self,
-        broker: &Broker,
+        coordinators: &Coordinators,
         change: impl FnOnce(&mut SharePartition) -> (T, bool),
     ) -> Result<Option<T>, Refusal> {
         let mut state = self.state.lock();
@@ -98,7 +100,7 @@ impl Held {
             state.wake();
         }
         drop(state);
-        broker.driver.wake_by(deadline);
+        coordinators.driver.wake_by(deadline);
         Ok(Some(said))
     }
 
@@ -128,67 +130,67 @@ impl Held {
     }
 
     /// A member has gone.
-    pub(super) fn release(self: &Arc<Self>, broker: &Arc<Broker>, member: &str) {
-        let limits = broker.shares.settings(&broker.image(), &self.key.group).limits;
-        self.give_back(broker, |share| share.release(&limits, member));
+    pub(super) fn release(self: &Arc<Self>, coordinators: &Arc<Coordinators>, member: &str) {
+        let limits = coordinators.shares.settings(&coordinators.context.image(), &self.key.group).limits;
+        self.give_back(coordinators, |share| share.release(&limits, member));
     }
 
     /// Gives back what was held for too long.
-    pub(super) fn expire(self: &Arc<Self>, broker: &Arc<Broker>, now: Monotonic) {
-        let limits = broker.shares.settings(&broker.image(), &self.key.group).limits;
-        if let Some(write) = self.give_back(broker, |share| share.expire(now, &limits)) {
+    pub(super) fn expire(self: &Arc<Self>, coordinators: &Arc<Coordinators>, now: Monotonic) {
+        let limits = coordinators.shares.settings(&coordinators.context.image(), &self.key.group).limits;
+        if let Some(write) = self.give_back(coordinators, |share| share.expire(now, &limits)) {
             let records = write.batches.iter().map(|batch| batch.last.abs_diff(batch.first) + 1);
-            broker.metrics.shares.expired_locks.add(records.sum());
+            coordinators.context.metrics.shares.expired_locks.add(records.sum());
         }
     }
 
     /// Records that are given back count as such at once, whether the share coordinator hears of it or not.
     fn give_back(
         self: &Arc<Self>,
-        broker: &Arc<Broker>,
+        coordinators: &Arc<Coordinators>,
         change: impl FnOnce(&mut SharePartition) -> Option<Write>,
     ) -> Option<Write> {
-        let given_back = self.with(broker, |share| {
+        let given_back = self.with(coordinators, |share| {
             let write = change(share);
             let is_free = write.is_some();
             (write, is_free)
         });
         let write = given_back.ok().flatten().flatten()?;
-        persister::send(broker, &self.key, self.written(&write));
-        broker.shares.letters.add(broker, self, write.dead.iter().copied());
+        persister::send(coordinators, &self.key, self.written(&write));
+        coordinators.shares.letters.add(coordinators, self, write.dead.iter().copied());
         Some(write)
     }
 }
 
 /// Lets the share coordinator tell what it knows of a partition, and opens it.
-pub(super) async fn load(broker: Arc<Broker>, held: Arc<Held>) {
-    match read(&broker, &held).await {
+pub(super) async fn load(coordinators: Arc<Coordinators>, held: Arc<Held>) {
+    match read(&coordinators, &held).await {
         Ok((state_epoch, share)) => {
-            let limits = broker.shares.settings(&broker.image(), &held.key.group).limits;
+            let limits = coordinators.shares.settings(&coordinators.context.image(), &held.key.group).limits;
             // The last leader may not have come to them.
             let dying = share.dying(&limits);
             held.open(state_epoch, share);
-            broker.shares.letters.add(&broker, &held, dying);
+            coordinators.shares.letters.add(&coordinators, &held, dying);
         }
         Err(refusal) => {
             tracing::warn!(share = %held.key, %refusal, "a partition cannot be read for its share group");
-            broker.shares.forget(&held, &understood(refusal));
+            coordinators.shares.forget(&held, &understood(refusal));
         }
     }
 }
 
-async fn read(broker: &Arc<Broker>, held: &Held) -> Result<(i32, SharePartition), Refusal> {
+async fn read(coordinators: &Arc<Coordinators>, held: &Held) -> Result<(i32, SharePartition), Refusal> {
     let ask = Ask::Read { leader_epoch: held.epoch.0 };
-    let Reply::Read { state_epoch, start, batches } = persister::ask(broker, &held.key, &ask).await? else {
+    let Reply::Read { state_epoch, start, batches } = persister::ask(coordinators, &held.key, &ask).await? else {
         return Err(persister::mismatch());
     };
     let start = if start == NO_START {
         // Written down at once: else a group whose members come back later, or to another leader, would begin at the
         // end again, and miss what came in between. Kafka writes it with the first acknowledgement.
-        let start = first_offset(broker, held)?;
+        let start = first_offset(coordinators, held)?;
         let written =
             Written { state_epoch, leader_epoch: held.epoch.0, start, complete_count: 0, batches: Vec::new() };
-        persister::ask(broker, &held.key, &Ask::Write(written)).await?;
+        persister::ask(coordinators, &held.key, &Ask::Write(written)).await?;
         start
     } else {
         start
@@ -201,14 +203,14 @@ async fn read(broker: &Arc<Broker>, held: &Held) -> Result<(i32, SharePartition)
 }
 
 /// Where a group begins that has read nothing (`share.auto.offset.reset`).
-fn first_offset(broker: &Broker, held: &Held) -> Result<i64, Refusal> {
-    let settings = broker.shares.settings(&broker.image(), &held.key.group);
+fn first_offset(coordinators: &Coordinators, held: &Held) -> Result<i64, Refusal> {
+    let settings = coordinators.shares.settings(&coordinators.context.image(), &held.key.group);
     let latest = || held.partition.latest(held.epoch, settings.isolation).map(|found| found.offset);
     match settings.reset {
         Reset::Latest => latest(),
         Reset::Earliest => held.partition.earliest(held.epoch).map(|found| found.offset),
         Reset::Ago(ms) => {
-            let since = Timestamp(broker.clock.wall().0.saturating_sub(ms).max(0));
+            let since = Timestamp(coordinators.context.clock.wall().0.saturating_sub(ms).max(0));
             let found = held.partition.at_or_after(since, held.epoch, settings.isolation)?;
             found.map_or_else(latest, |found| Ok(found.offset))
         }
@@ -219,23 +221,23 @@ fn first_offset(broker: &Broker, held: &Held) -> Result<i64, Refusal> {
 ///
 /// # Errors
 /// What the member is told. Its decision does not count then.
-pub(crate) async fn persist(broker: &Arc<Broker>, held: &Arc<Held>, write: Write) -> Result<(), Refusal> {
-    let written = persister::ask(broker, &held.key, &Ask::Write(held.written(&write))).await;
-    let settings = broker.shares.settings(&broker.image(), &held.key.group);
-    let now = broker.clock.monotonic();
+pub async fn persist(coordinators: &Arc<Coordinators>, held: &Arc<Held>, write: Write) -> Result<(), Refusal> {
+    let written = persister::ask(coordinators, &held.key, &Ask::Write(held.written(&write))).await;
+    let settings = coordinators.shares.settings(&coordinators.context.image(), &held.key.group);
+    let now = coordinators.context.clock.monotonic();
     // Closed in the meantime, it has nothing to settle. Where keys keep their order, what is done with frees its key.
-    let _closed = held.with(broker, |share| {
+    let _closed = held.with(coordinators, |share| {
         let is_free = share.settle(now, &settings.limits, &write, written.is_ok());
         ((), is_free || settings.keeps_order)
     });
     if written.is_ok() {
-        broker.shares.letters.add(broker, held, write.dead.iter().copied());
+        coordinators.shares.letters.add(coordinators, held, write.dead.iter().copied());
     }
     written.map(drop).map_err(|refusal| {
         let code = refusal.code;
         let refusal = understood(refusal);
         if matches!(code, ErrorCode::FencedLeaderEpoch | ErrorCode::FencedStateEpoch | ErrorCode::GroupIdNotFound) {
-            broker.shares.forget(held, &refusal);
+            coordinators.shares.forget(held, &refusal);
         }
         refusal
     })

@@ -1,8 +1,9 @@
 //! The way to the share coordinator, on this node or another. Group coordinators and leaders of partitions go it.
 
-use crate::broker::Broker;
-use crate::coordinators::{Answer, Hosted, ShareCoordinator};
-use crate::replicas::address_of;
+use crate::Coordinators;
+use crate::coordinators::Answer;
+use crate::coordinators::Hosted;
+use crate::coordinators::ShareCoordinator;
 use network::{Address, Outbound, PeerError};
 use protocol::messages as m;
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;
@@ -27,7 +28,7 @@ const SUMMARY_VERSION: i16 = 1;
 
 /// A question about one partition of one group.
 #[derive(Clone, Debug)]
-pub(crate) enum Ask {
+pub enum Ask {
     Initialize(Initial),
     Read { leader_epoch: i32 },
     Write(Written),
@@ -39,11 +40,11 @@ pub(crate) enum Ask {
 ///
 /// # Errors
 /// What it refuses, or why there is no answer.
-pub(crate) async fn ask(broker: &Arc<Broker>, key: &Key, ask: &Ask) -> Result<Reply, Refusal> {
+pub async fn ask(coordinators: &Arc<Coordinators>, key: &Key, ask: &Ask) -> Result<Reply, Refusal> {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let said = ask_once(broker, key, ask).await;
-        let is_moving = |refusal: &Refusal| crate::api::transactions::membership::is_moving(refusal.code);
+        let said = ask_once(coordinators, key, ask).await;
+        let is_moving = |refusal: &Refusal| crate::coordinators::is_moving(refusal.code);
         if !said.as_ref().err().is_some_and(is_moving) || Instant::now() + PAUSE >= deadline {
             return said;
         }
@@ -55,36 +56,36 @@ pub(crate) async fn ask(broker: &Arc<Broker>, key: &Key, ask: &Ask) -> Result<Re
 ///
 /// # Errors
 /// As [`ask`].
-pub(crate) async fn ask_summary(broker: &Arc<Broker>, key: &Key) -> Result<Reply, Refusal> {
-    ask_once(broker, key, &Ask::Summary).await
+pub(crate) async fn ask_summary(coordinators: &Arc<Coordinators>, key: &Key) -> Result<Reply, Refusal> {
+    ask_once(coordinators, key, &Ask::Summary).await
 }
 
-async fn ask_once(broker: &Arc<Broker>, key: &Key, ask: &Ask) -> Result<Reply, Refusal> {
-    match coordinator(broker, key)? {
-        Some(address) => ask_elsewhere(broker, &address, key, ask).await,
-        None => ask_here(broker, key, ask)?.await.map_err(|_| gone())?,
+async fn ask_once(coordinators: &Arc<Coordinators>, key: &Key, ask: &Ask) -> Result<Reply, Refusal> {
+    match coordinator(coordinators, key)? {
+        Some(address) => ask_elsewhere(coordinators, &address, key, ask).await,
+        None => ask_here(coordinators, key, ask)?.await.map_err(|_| gone())?,
     }
 }
 
-pub(crate) fn gone() -> Refusal {
+pub fn gone() -> Refusal {
     Refusal::new(ErrorCode::NotCoordinator, "the share coordinator has moved while the request waited")
 }
 
 /// A coordinator that says something else than it was asked broke an invariant.
-pub(crate) fn mismatch() -> Refusal {
+pub fn mismatch() -> Refusal {
     Refusal::new(ErrorCode::UnknownServerError, "the share coordinator gave the answer of another request")
 }
 
 /// Where the share coordinator of a partition is; `None` for this node.
-fn coordinator(broker: &Broker, key: &Key) -> Result<Option<Address>, Refusal> {
-    let image = broker.image();
+fn coordinator(coordinators: &Coordinators, key: &Key) -> Result<Option<Address>, Refusal> {
+    let image = coordinators.context.image();
     let index = ShareCoordinator::shard_of(&image, &key.to_string())?;
     let partition = image.topics().by_name(ShareStates::TOPIC).and_then(|topic| topic.partition(index));
     let leader = partition.map_or(NodeId::NONE, |partition| partition.leader);
-    if leader == broker.node_id {
+    if leader == coordinators.context.node_id {
         return Ok(None);
     }
-    address_of(broker, leader).map(Some).ok_or_else(|| {
+    coordinators.context.address_of(leader).map(Some).ok_or_else(|| {
         let why = format!("{}-{index} has no leader that can be reached", ShareStates::TOPIC);
         Refusal::new(ErrorCode::CoordinatorNotAvailable, why)
     })
@@ -94,9 +95,9 @@ fn coordinator(broker: &Broker, key: &Key) -> Result<Option<Address>, Refusal> {
 ///
 /// # Errors
 /// When it is not here, or is being loaded.
-pub(crate) fn ask_here(broker: &Broker, key: &Key, ask: &Ask) -> Result<Answer<ShareStates>, Refusal> {
-    let index = ShareCoordinator::shard_of(&broker.image(), &key.to_string())?;
-    broker.share_states.ask(index, |states, now, ticket, effects| match ask {
+pub fn ask_here(coordinators: &Coordinators, key: &Key, ask: &Ask) -> Result<Answer<ShareStates>, Refusal> {
+    let index = ShareCoordinator::shard_of(&coordinators.context.image(), &key.to_string())?;
+    coordinators.share_states.ask(index, |states, now, ticket, effects| match ask {
         Ask::Initialize(initial) => states.initialize(now, ticket, key, *initial, effects),
         Ask::Read { leader_epoch } => states.read(now, ticket, key, *leader_epoch, effects),
         Ask::Write(written) => states.write(now, ticket, key, written, effects),
@@ -107,15 +108,15 @@ pub(crate) fn ask_here(broker: &Broker, key: &Key, ask: &Ask) -> Result<Answer<S
 
 /// Tells the share coordinator something that nobody waits for. If it does not get there, a record is delivered once
 /// more than it was counted.
-pub(crate) fn send(broker: &Arc<Broker>, key: &Key, written: Written) {
+pub fn send(coordinators: &Arc<Coordinators>, key: &Key, written: Written) {
     let lost = |why: &dyn std::fmt::Display| tracing::debug!(share = %key, %why, "a change of locks is not written");
-    match coordinator(broker, key) {
-        Ok(None) => match ask_here(broker, key, &Ask::Write(written)) {
+    match coordinator(coordinators, key) {
+        Ok(None) => match ask_here(coordinators, key, &Ask::Write(written)) {
             Ok(answer) => drop(answer),
             Err(refusal) => lost(&refusal),
         },
         Ok(Some(address)) => match Outbound::new(&write_request(key, &written), WRITE_VERSION, TIMEOUT) {
-            Ok(request) => broker.lanes.shares.ask(&address, request, Box::new(|_| {})),
+            Ok(request) => coordinators.context.lanes.shares.ask(&address, request, Box::new(|_| {})),
             Err(error) => lost(&error),
         },
         Err(refusal) => lost(&refusal),
@@ -154,8 +155,8 @@ fn write_request<'a>(key: &'a Key, written: &Written) -> WriteShareGroupStateReq
     }
 }
 
-async fn ask_elsewhere(broker: &Broker, to: &Address, key: &Key, ask: &Ask) -> Result<Reply, Refusal> {
-    let (peers, group_id, topic_id) = (&broker.lanes.shares, Cow::Borrowed(&*key.group), key.topic);
+async fn ask_elsewhere(coordinators: &Coordinators, to: &Address, key: &Key, ask: &Ask) -> Result<Reply, Refusal> {
+    let (peers, group_id, topic_id) = (&coordinators.context.lanes.shares, Cow::Borrowed(&*key.group), key.topic);
     let silent = |error: PeerError| Refusal::new(ErrorCode::NetworkException, error.to_string());
     match ask {
         Ask::Initialize(Initial { state_epoch, start }) => {

@@ -1,8 +1,8 @@
 //! The settings of a share group that a partition's leader heeds: the group's own, brought into the broker's bounds, or
 //! the broker's.
 
-use super::letters::Target;
-use crate::partitions::partition::Isolation;
+use super::dead_letters::Target;
+use partition::partition::Isolation;
 use config::NodeConfig;
 use metadata::MetadataImage;
 use share_coordinator::Limits;
@@ -44,19 +44,19 @@ pub(crate) enum Reset {
 
 /// The settings in force of one group.
 #[derive(Clone, Debug)]
-pub(crate) struct Settings {
-    pub(crate) limits: Limits,
-    pub(crate) isolation: Isolation,
+pub struct Settings {
+    pub limits: Limits,
+    pub isolation: Isolation,
     pub(crate) reset: Reset,
     /// Whether each key keeps its order.
-    pub(crate) keeps_order: bool,
+    pub keeps_order: bool,
     /// Where its dead letters go, if it keeps some.
     pub(crate) letters: Option<Target>,
 }
 
 /// The broker's settings.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Defaults {
+pub struct Defaults {
     lock_ms: Bounded,
     locks: Bounded,
     deliveries: Bounded,

@@ -7,7 +7,7 @@
 //! has waited for a core too long.
 
 use super::Thread;
-use crate::broker::Broker;
+use crate::ReplicaManager;
 use partition_log::Pace;
 use std::cell::Cell;
 use std::time::Duration;
@@ -38,9 +38,9 @@ pub(super) struct Paced<'a> {
 }
 
 impl<'a> Paced<'a> {
-    pub(super) fn new(broker: &'a Broker, thread: Thread<'a>) -> Self {
-        let limit = broker.config.value("log.cleaner.io.max.bytes.per.second").and_then(|value| value.parse().ok());
-        Self::within(broker.clock.as_ref(), thread, limit.filter(|limit| *limit > 0.0).unwrap_or(f64::MAX))
+    pub(super) fn new(manager: &'a ReplicaManager, thread: Thread<'a>) -> Self {
+        let limit = manager.context.config.value("log.cleaner.io.max.bytes.per.second").and_then(|value| value.parse().ok());
+        Self::within(manager.context.clock.as_ref(), thread, limit.filter(|limit| *limit > 0.0).unwrap_or(f64::MAX))
     }
 
     fn within(clock: &'a dyn Clock, thread: Thread<'a>, bytes_per_second: f64) -> Self {
@@ -101,7 +101,11 @@ impl Drop for Paced<'_> {
 
 #[cfg(test)]
 mod tests {
-    use super::{HURRIED, Paced, REST_MAX, STRETCH_MAX, Thread};
+    use super::HURRIED;
+    use super::Paced;
+    use super::REST_MAX;
+    use super::STRETCH_MAX;
+    use super::Thread;
     use partition_log::Pace;
     use std::cell::{Cell, RefCell};
     use std::time::Duration;

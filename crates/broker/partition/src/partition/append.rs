@@ -1,6 +1,11 @@
 //! Appending to a partition: the checks of a produced batch, and who asks for its commit.
 
-use super::{Event, Partition, Queued, State, offline, wake};
+use super::Event;
+use super::Partition;
+use super::Queued;
+use super::State;
+use super::offline;
+use super::wake;
 use config::CompressionType;
 use coordinator_core::{Outcome, Transaction, TransactionEnd};
 use partition_log::{AppendError, Appended, Log, NewTransaction, ProducerRefusal};
@@ -23,15 +28,15 @@ pub(super) enum Asks {
 
 /// A batch that was appended.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct Written {
+pub struct Written {
     /// Its place in the log.
-    pub(crate) appended: Appended,
+    pub appended: Appended,
     /// The records whose commit confirms it to a producer with acks=all; `None` when they are committed.
-    pub(crate) awaited: Option<Awaited>,
+    pub awaited: Option<Awaited>,
     /// Records before it are not committed yet.
-    pub(crate) is_queued: bool,
+    pub is_queued: bool,
     /// The log's last batches are not in its file yet.
-    pub(crate) is_buffered: bool,
+    pub is_buffered: bool,
 }
 
 impl Written {
@@ -45,7 +50,7 @@ impl Written {
 
 impl Partition {
     /// The rules that a produced batch is checked against.
-    pub(crate) fn produce_policy(&self, now: Timestamp) -> ProducePolicy {
+    pub fn produce_policy(&self, now: Timestamp) -> ProducePolicy {
         let config = self.config.load();
         ProducePolicy {
             batch_bytes_max: config.message_bytes_max,
@@ -65,12 +70,12 @@ impl Partition {
     }
 
     /// The most that one record of a compressed batch may take when decompressed, in bytes.
-    pub(crate) fn decompressed_bytes_max(&self) -> usize {
+    pub fn decompressed_bytes_max(&self) -> usize {
         self.config.load().decompressed_bytes_max
     }
 
     /// Whether keys and values have to name schemas here.
-    pub(crate) fn wants_schemas(&self) -> (bool, bool) {
+    pub fn wants_schemas(&self) -> (bool, bool) {
         let config = self.config.load();
         (config.keys_have_schemas, config.values_have_schemas)
     }
@@ -80,7 +85,7 @@ impl Partition {
     ///
     /// # Errors
     /// When another node leads, and INVALID_PRODUCER_EPOCH when the producer was fenced.
-    pub(crate) fn new_transaction(
+    pub fn new_transaction(
         &self,
         (id, epoch): Transaction,
         own_epoch: bool,
@@ -94,7 +99,7 @@ impl Partition {
     ///
     /// # Errors
     /// INVALID_TXN_STATE when the transaction has ended since.
-    pub(crate) fn admit_transaction(
+    pub fn admit_transaction(
         &self,
         (id, epoch): Transaction,
         new: Option<NewTransaction>,
@@ -108,7 +113,7 @@ impl Partition {
     ///
     /// # Errors
     /// As there.
-    pub(crate) fn needs_marker(&self, end: TransactionEnd, raised: bool) -> Result<bool, Refusal> {
+    pub fn needs_marker(&self, end: TransactionEnd, raised: bool) -> Result<bool, Refusal> {
         let (id, epoch) = end.transaction;
         let state = self.lock();
         Ok(state.log.producers().check_marker(id, epoch, end.coordinator_epoch, raised)?)
@@ -117,7 +122,7 @@ impl Partition {
     /// Appends a producer's validated batch, unless the disk is nearly full. With acks=all nothing is committed before
     /// the caller waits for it: [`Partition::wait_committed`]. The first batch of a transaction needs a `new` that its
     /// coordinator has agreed to.
-    pub(crate) fn append_produced(
+    pub fn append_produced(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
         acks: i16,
@@ -128,7 +133,7 @@ impl Partition {
     }
 
     /// As [`Partition::append_produced`] with acks=all, and requests the commit itself.
-    pub(crate) fn append_and_commit(
+    pub fn append_and_commit(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
         now: Timestamp,
@@ -138,7 +143,7 @@ impl Partition {
 
     /// As [`Partition::append_produced`] with acks=1, of a batch that more are about to follow. When it
     /// [`Written::is_buffered`], it must not be confirmed before [`Partition::write_out`].
-    pub(crate) fn append_followed(
+    pub fn append_followed(
         self: &Arc<Self>,
         batch: &ValidBatch<'_>,
         new: Option<NewTransaction>,
@@ -152,7 +157,7 @@ impl Partition {
     /// # Errors
     /// KAFKA_STORAGE_ERROR when this write or an earlier one has failed; the log dir goes offline then. Also when the
     /// partition was removed with its buffer.
-    pub(crate) fn write_out(&self) -> Result<(), Refusal> {
+    pub fn write_out(&self) -> Result<(), Refusal> {
         let mut state = self.lock();
         state.check_exists()?;
         let written = match state.log.offline() {
@@ -186,7 +191,7 @@ impl Partition {
     ///
     /// # Errors
     /// As for a producer with acks=all, and when the marker is of an older producer or coordinator.
-    pub(crate) fn append_marker(
+    pub fn append_marker(
         self: &Arc<Self>,
         end: TransactionEnd,
         raised: bool,
@@ -273,7 +278,7 @@ impl Partition {
     }
 
     /// Appends a batch of the node's own and returns the new end of the log. Refused as a producer's with acks=all.
-    pub(crate) fn append_internal(self: &Arc<Self>, bytes: &[u8], now: Timestamp) -> Result<Offset, Refusal> {
+    pub fn append_internal(self: &Arc<Self>, bytes: &[u8], now: Timestamp) -> Result<Offset, Refusal> {
         let written = self.append(&internal(bytes)?, -1, Asks::Append, |_| Ok(()), now)?;
         Ok(written.appended.last_offset.plus(1))
     }
@@ -285,7 +290,7 @@ fn internal(bytes: &[u8]) -> Result<ValidBatch<'_>, Refusal> {
 }
 
 /// The batch that ends a transaction.
-pub(crate) fn end_batch(end: TransactionEnd, now: Timestamp) -> Vec<u8> {
+pub fn end_batch(end: TransactionEnd, now: Timestamp) -> Vec<u8> {
     let marker = EndTxnMarker { coordinator_epoch: end.coordinator_epoch };
     let record = match end.outcome {
         Outcome::Commit => ControlRecord::Commit(marker),

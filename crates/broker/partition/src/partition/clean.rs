@@ -1,6 +1,7 @@
 //! Compaction of a partition's log: what may be cleaned, and when the new segments count.
 
-use super::{Partition, State};
+use super::Partition;
+use super::State;
 use partition_log::{CleanedSegment, CleaningPlan, Deletion, Dirt, DiskError, ReadError};
 use std::sync::atomic::Ordering;
 use types::{Offset, Timestamp};
@@ -76,7 +77,7 @@ impl Partition {
     }
 
     /// Whether the cleaner has found the log damaged.
-    pub(crate) fn is_uncleanable(&self) -> bool {
+    pub fn is_uncleanable(&self) -> bool {
         self.is_uncleanable.load(Ordering::Relaxed)
     }
 }

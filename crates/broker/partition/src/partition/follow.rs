@@ -1,7 +1,10 @@
 //! Copying from the leader: what a follower appends, and where it cuts its log.
 
 use super::append::append_refusal;
-use super::{Partition, Queued, offline, wake};
+use super::Partition;
+use super::Queued;
+use super::offline;
+use super::wake;
 use log_dirs::Commit;
 use partition_log::{AppendError, DiskError, Log, LogError};
 use record::{BatchHeader, Batches};
@@ -10,22 +13,22 @@ use types::{ErrorCode, LeaderEpoch, Offset, Refusal, Timestamp};
 
 /// Where a follower stands in its log.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Copied {
+pub struct Copied {
     /// The offset that it asks for next: under fsync the first that is not on disk, unless it is catching up.
-    pub(crate) next: Offset,
+    pub next: Offset,
     /// The end of its log.
-    pub(crate) log_end: Offset,
+    pub log_end: Offset,
     /// The epoch of its last record; [`LeaderEpoch::NONE`] when there is none.
-    pub(crate) last_epoch: LeaderEpoch,
+    pub last_epoch: LeaderEpoch,
     /// The epoch that it follows in.
-    pub(crate) leader_epoch: LeaderEpoch,
+    pub leader_epoch: LeaderEpoch,
     /// The first offset that it has.
-    pub(crate) log_start: Offset,
+    pub log_start: Offset,
 }
 
 impl Partition {
     /// Where this replica stands, if it follows another.
-    pub(crate) fn copied(&self) -> Option<Copied> {
+    pub fn copied(&self) -> Option<Copied> {
         let state = self.lock();
         if state.replica.leads() || state.deleted || state.log.offline().is_some() {
             return None;
@@ -43,7 +46,7 @@ impl Partition {
     }
 
     /// Whether it has records that a commit is still to make durable.
-    pub(crate) fn awaits_sync(&self) -> bool {
+    pub fn awaits_sync(&self) -> bool {
         self.lock().replica.awaits_sync()
     }
 
@@ -52,7 +55,7 @@ impl Partition {
     ///
     /// # Errors
     /// NOT_LEADER_OR_FOLLOWER when the answer is of an epoch that is over, and those of the disk.
-    pub(crate) fn append_copied(
+    pub fn append_copied(
         self: &Arc<Self>,
         epoch: LeaderEpoch,
         bytes: &[u8],
@@ -94,7 +97,7 @@ impl Partition {
     ///
     /// # Errors
     /// NOT_LEADER_OR_FOLLOWER when this was said in an epoch that is over.
-    pub(crate) fn prepare_cut(&self, epoch: LeaderEpoch, shared: (LeaderEpoch, Offset)) -> Result<Offset, Refusal> {
+    pub fn prepare_cut(&self, epoch: LeaderEpoch, shared: (LeaderEpoch, Offset)) -> Result<Offset, Refusal> {
         let mut state = self.lock();
         state.check_follows(epoch)?;
         let log_end = state.log.log_end();
@@ -110,7 +113,7 @@ impl Partition {
     ///
     /// # Errors
     /// As [`Partition::prepare_cut`], and those of the disk.
-    pub(crate) fn cut(&self, epoch: LeaderEpoch, to: Offset) -> Result<(), Refusal> {
+    pub fn cut(&self, epoch: LeaderEpoch, to: Offset) -> Result<(), Refusal> {
         let mut state = self.lock();
         state.check_follows(epoch)?;
         let (log_end, high_watermark) = (state.log.log_end(), state.replica.high_watermark());
@@ -131,7 +134,7 @@ impl Partition {
     ///
     /// # Errors
     /// As [`Partition::cut`].
-    pub(crate) fn begin_at(&self, epoch: LeaderEpoch, start: Offset) -> Result<(), Refusal> {
+    pub fn begin_at(&self, epoch: LeaderEpoch, start: Offset) -> Result<(), Refusal> {
         let mut state = self.lock();
         state.check_follows(epoch)?;
         let done = state.log.truncate_fully(start);

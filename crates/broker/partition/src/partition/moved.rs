@@ -2,8 +2,11 @@
 //! the copy takes the log's place.
 
 use super::append::append_refusal;
-use super::copy::{append_batches, whole_len};
-use super::{Home, Partition, offline};
+use super::follow::append_batches;
+use super::follow::whole_len;
+use super::Home;
+use super::Partition;
+use super::offline;
 use log_dirs::{Committer, LogDirHandle};
 use partition_log::{AppendError, DiskError, Folder, GivenUp, Log, LogConfig, ProducerStates};
 use record::Batches;
@@ -11,21 +14,21 @@ use std::sync::Arc;
 use types::{ErrorCode, Offset, Refusal, Timestamp, Uuid};
 
 /// Bytes that are copied while the partition waits. More of them are copied before.
-pub(crate) const REST_BYTES_MAX: usize = 256 << 10;
+pub const REST_BYTES_MAX: usize = 256 << 10;
 
 /// Whole batches for a copy, or none.
-pub(crate) struct Piece {
-    pub(crate) bytes: Vec<u8>,
+pub struct Piece {
+    pub bytes: Vec<u8>,
     /// Where the first one begins, and the last one ends.
-    pub(crate) from: Offset,
-    pub(crate) to: Offset,
+    pub from: Offset,
+    pub to: Offset,
     /// No committed record follows. A piece can be small without that: it ends with its segment.
-    pub(crate) is_last: bool,
+    pub is_last: bool,
 }
 
 /// Why a partition was not moved.
 #[derive(Debug)]
-pub(crate) enum NotMoved {
+pub enum NotMoved {
     /// There is too much that the copy lacks, or the log starts elsewhere by now: later.
     NotYet,
     /// The copy has what the log has lost, or the partition is gone.
@@ -132,7 +135,7 @@ impl Partition {
 ///
 /// # Errors
 /// Those of its disk, after which it is useless.
-pub(crate) fn append_piece(copy: &mut Log, now: Timestamp, piece: &Piece) -> Result<(), Refusal> {
+pub fn append_piece(copy: &mut Log, now: Timestamp, piece: &Piece) -> Result<(), Refusal> {
     append_batches(copy, now, &piece.bytes).map_err(append_refusal)
 }
 

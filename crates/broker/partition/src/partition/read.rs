@@ -1,6 +1,11 @@
 //! Reading: batches by offset, offsets by time, ends of epochs.
 
-use super::{Event, Isolation, Moved, Partition, State, offline};
+use super::Event;
+use super::Isolation;
+use super::Moved;
+use super::Partition;
+use super::State;
+use super::offline;
 use partition_log::{ReadError, Slice, TxnEntry};
 use remote_storage::Records;
 use replication::Follower;
@@ -9,45 +14,45 @@ use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal,
 
 /// A fetch's question to one partition.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct ReadRequest {
-    pub(crate) offset: Offset,
-    pub(crate) bytes_max: usize,
+pub struct ReadRequest {
+    pub offset: Offset,
+    pub bytes_max: usize,
     /// The first batch comes whole, whatever its size (KIP-74).
-    pub(crate) at_least_one: bool,
-    pub(crate) isolation: Isolation,
-    pub(crate) current_leader_epoch: LeaderEpoch,
-    pub(crate) last_fetched_epoch: LeaderEpoch,
+    pub at_least_one: bool,
+    pub isolation: Isolation,
+    pub current_leader_epoch: LeaderEpoch,
+    pub last_fetched_epoch: LeaderEpoch,
     /// The follower that asks, when, and where its log starts; `None` for a consumer.
-    pub(crate) follower: Option<(Follower, Monotonic, Offset)>,
+    pub follower: Option<(Follower, Monotonic, Offset)>,
     /// Only the leader answers. Consumers that know of KIP-392 read from any replica.
-    pub(crate) from_leader: bool,
+    pub from_leader: bool,
 }
 
 /// The partition's answer to a fetch.
 #[derive(Debug)]
-pub(crate) struct ReadOutcome {
-    pub(crate) high_watermark: Offset,
-    pub(crate) last_stable_offset: Offset,
-    pub(crate) log_start: Offset,
-    pub(crate) slice: Option<Slice>,
+pub struct ReadOutcome {
+    pub high_watermark: Offset,
+    pub last_stable_offset: Offset,
+    pub log_start: Offset,
+    pub slice: Option<Slice>,
     /// The records that are asked for are in tiered storage only: they have to be fetched from there.
-    pub(crate) is_tiered: bool,
+    pub is_tiered: bool,
     /// Records that were fetched from there.
-    pub(crate) fetched: Option<Records>,
+    pub fetched: Option<Records>,
     /// The offset is that of a record that was written and is not on disk yet, so that it cannot be shown.
-    pub(crate) awaits_sync: bool,
-    pub(crate) aborted: Option<Vec<TxnEntry>>,
+    pub awaits_sync: bool,
+    pub aborted: Option<Vec<TxnEntry>>,
     /// Where the reader's log departs from this one: an epoch and its end.
-    pub(crate) diverging: Option<(LeaderEpoch, Offset)>,
+    pub diverging: Option<(LeaderEpoch, Offset)>,
     /// The follower that asks has what it needs to be in sync, and is not.
-    pub(crate) may_join: bool,
+    pub may_join: bool,
     /// A replica that the consumer should read from instead.
-    pub(crate) nearer: Option<NodeId>,
+    pub nearer: Option<NodeId>,
 }
 
 impl ReadOutcome {
     /// Bytes of batches.
-    pub(crate) fn len(&self) -> usize {
+    pub fn len(&self) -> usize {
         match (&self.slice, &self.fetched) {
             (Some(slice), _) => slice.len,
             (None, Some(records)) => records.len(),
@@ -152,10 +157,10 @@ pub(super) fn read_refusal(error: ReadError) -> Refusal {
 
 /// A place in the log; `None` when no record matches.
 #[derive(Clone, Copy, Debug)]
-pub(crate) struct FoundOffset {
-    pub(crate) timestamp: Timestamp,
-    pub(crate) offset: i64,
-    pub(crate) epoch: Option<LeaderEpoch>,
+pub struct FoundOffset {
+    pub timestamp: Timestamp,
+    pub offset: i64,
+    pub epoch: Option<LeaderEpoch>,
 }
 
 /// The state of one partition as its node sees it.
@@ -193,7 +198,7 @@ pub struct PartitionView {
 
 impl Partition {
     /// Its offsets, as an onlooker sees them.
-    pub(crate) fn view(&self, topic_id: Uuid) -> PartitionView {
+    pub fn view(&self, topic_id: Uuid) -> PartitionView {
         let state = self.lock();
         let last_committed =
             Some(Offset(state.replica.high_watermark().0 - 1)).filter(|last| *last >= state.log.log_start());
@@ -216,7 +221,7 @@ impl Partition {
     }
 
     /// The high watermark while `epoch` is the leader's. In a later epoch other records may have the same offsets.
-    pub(crate) fn high_watermark_in(&self, epoch: LeaderEpoch) -> Option<Offset> {
+    pub fn high_watermark_in(&self, epoch: LeaderEpoch) -> Option<Offset> {
         let state = self.lock();
         (state.replica.leader().1 == epoch).then(|| state.replica.high_watermark())
     }
@@ -225,7 +230,7 @@ impl Partition {
     ///
     /// # Errors
     /// When another node leads.
-    pub(crate) fn readable_range(&self) -> Result<consumer_lag::Log, Refusal> {
+    pub fn readable_range(&self) -> Result<consumer_lag::Log, Refusal> {
         let state = self.lock();
         state.check(LeaderEpoch::NONE)?;
         let (start, stable_end) = (state.log.log_start().0, state.last_stable_offset().0);
@@ -233,12 +238,12 @@ impl Partition {
     }
 
     /// Whether offsets may hold nothing to read: markers and aborted records, or what compaction has left out.
-    pub(crate) fn may_have_gaps(&self) -> bool {
+    pub fn may_have_gaps(&self) -> bool {
         self.config.load().compact || self.lock().log.producers().has_transactions()
     }
 
     /// The batches that a fetch may see.
-    pub(crate) fn read(self: &Arc<Self>, request: &ReadRequest) -> Result<ReadOutcome, Refusal> {
+    pub fn read(self: &Arc<Self>, request: &ReadRequest) -> Result<ReadOutcome, Refusal> {
         let mut state = self.lock();
         match request.from_leader {
             true => state.check(request.current_leader_epoch)?,
@@ -290,14 +295,14 @@ impl Partition {
 
     /// The end of the log while records before it still have to be synced; `None` when all that the topic's durability
     /// asks for is on disk.
-    pub(crate) fn unsynced_end(&self) -> Option<Awaited> {
+    pub fn unsynced_end(&self) -> Option<Awaited> {
         let state = self.lock();
         let (_, epoch) = state.replica.leader();
         state.replica.awaits_sync().then(|| Awaited { end: state.log.log_end(), epoch })
     }
 
     /// Bytes from the batch that holds `from` on, for the node itself; the last batch may be cut off.
-    pub(crate) fn read_own(&self, from: Offset, bytes_max: usize) -> Result<Vec<u8>, Refusal> {
+    pub fn read_own(&self, from: Offset, bytes_max: usize) -> Result<Vec<u8>, Refusal> {
         let mut state = self.lock();
         state.check_exists()?;
         if let Some(error) = state.log.offline() {
@@ -309,17 +314,17 @@ impl Partition {
     }
 
     /// The replicas in sync that have the record at `offset`, beside this leader.
-    pub(crate) fn readable_from(&self, offset: Offset) -> Vec<NodeId> {
+    pub fn readable_from(&self, offset: Offset) -> Vec<NodeId> {
         self.lock().replica.readable_from(offset).collect()
     }
 
     /// Checks that this node leads in the epoch that the client believes in.
-    pub(crate) fn check_epoch(&self, epoch: LeaderEpoch) -> Result<(), Refusal> {
+    pub fn check_epoch(&self, epoch: LeaderEpoch) -> Result<(), Refusal> {
         self.lock().check(epoch)
     }
 
     /// The end of what can be read.
-    pub(crate) fn latest(&self, epoch: LeaderEpoch, isolation: Isolation) -> Result<FoundOffset, Refusal> {
+    pub fn latest(&self, epoch: LeaderEpoch, isolation: Isolation) -> Result<FoundOffset, Refusal> {
         let state = self.lock();
         state.check(epoch)?;
         state.check_available(isolation)?;
@@ -328,7 +333,7 @@ impl Partition {
     }
 
     /// The start of the log.
-    pub(crate) fn earliest(&self, epoch: LeaderEpoch) -> Result<FoundOffset, Refusal> {
+    pub fn earliest(&self, epoch: LeaderEpoch) -> Result<FoundOffset, Refusal> {
         let state = self.lock();
         state.check(epoch)?;
         let start = state.log.log_start();
@@ -338,7 +343,7 @@ impl Partition {
     }
 
     /// The record with the largest timestamp, if it can be read.
-    pub(crate) fn at_max_timestamp(
+    pub fn at_max_timestamp(
         &self,
         epoch: LeaderEpoch,
         isolation: Isolation,
@@ -350,7 +355,7 @@ impl Partition {
     }
 
     /// The first record at or after `time`, if it can be read.
-    pub(crate) fn at_or_after(
+    pub fn at_or_after(
         &self,
         time: Timestamp,
         epoch: LeaderEpoch,
@@ -363,7 +368,7 @@ impl Partition {
     }
 
     /// The largest epoch that is at most `asked`, and where it ended.
-    pub(crate) fn epoch_end(
+    pub fn epoch_end(
         &self,
         believed: LeaderEpoch,
         asked: LeaderEpoch,

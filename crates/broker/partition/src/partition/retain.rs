@@ -1,6 +1,9 @@
 //! Records that a partition gives up: by DeleteRecords and by retention.
 
-use super::{Event, Partition, Signal, wake};
+use super::Event;
+use super::Partition;
+use super::Signal;
+use super::wake;
 use partition_log::{Deletion, OffsetCheckpoint, ReadError};
 use std::sync::Arc;
 use types::{ErrorCode, LeaderEpoch, Monotonic, Offset, Refusal, Timestamp};
@@ -8,7 +11,7 @@ use types::{ErrorCode, LeaderEpoch, Monotonic, Offset, Refusal, Timestamp};
 impl Partition {
     /// Wants the log start moved up to `before`, or to the high watermark, and says where to. It moves once its
     /// checkpoint is written.
-    pub(crate) fn delete_records(&self, before: Option<Offset>) -> Result<Offset, Refusal> {
+    pub fn delete_records(&self, before: Option<Offset>) -> Result<Offset, Refusal> {
         let mut state = self.lock();
         state.check(LeaderEpoch::NONE)?;
         let config = self.config.load();
@@ -30,7 +33,7 @@ impl Partition {
     ///
     /// # Errors
     /// When this node leads no more, or the topic is deleted.
-    pub(crate) fn wait_deleted(&self, start: Offset, signal: &Arc<Signal>) -> Result<Option<Offset>, Refusal> {
+    pub fn wait_deleted(&self, start: Offset, signal: &Arc<Signal>) -> Result<Option<Offset>, Refusal> {
         let mut state = self.lock();
         state.check(LeaderEpoch::NONE)?;
         let reached = state.replica.low_watermark(state.log.log_start()).filter(|lowest| *lowest >= start);
@@ -41,7 +44,7 @@ impl Partition {
     }
 
     /// Whether the leader's log starts later than this one, which is to follow.
-    pub(crate) fn wants_start(&self) -> bool {
+    pub fn wants_start(&self) -> bool {
         let state = self.lock();
         state.wanted_start > state.log.log_start() && state.log.offline().is_none() && !state.deleted
     }
@@ -70,7 +73,7 @@ impl Partition {
     }
 
     /// Drops what retention no longer keeps, forgets idle producers.
-    pub(crate) fn maintain(&self, now: Monotonic, wall: Timestamp) -> Option<Deletion> {
+    pub fn maintain(&self, now: Monotonic, wall: Timestamp) -> Option<Deletion> {
         let mut state = self.lock();
         if state.log.offline().is_some() || state.deleted {
             return None;

@@ -1,7 +1,12 @@
 mod gather;
 
 use super::append::Asks;
-use super::{CommitGroup, Event, Home, Partition, Signal, log_config};
+use super::CommitGroup;
+use super::Event;
+use super::Home;
+use super::Partition;
+use super::Signal;
+use super::log_config;
 use config::TopicConfig;
 use log_dirs::Room;
 use log_dirs::{Commit, Committer, LAG_MS_MAX};

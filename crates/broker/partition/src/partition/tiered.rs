@@ -1,7 +1,9 @@
 //! A partition whose older records are in tiered storage: what its leader may copy and delete, and what of the log is
 //! there.
 
-use super::{FoundOffset, Partition, State};
+use super::FoundOffset;
+use super::Partition;
+use super::State;
 use config::Origin;
 use partition_log::{DiskError, LogError, ReadError, SegmentFiles, TxnEntry};
 use remote_log::{Lineage, LocalLog, LocalSegment, Policy, RemoteLog};
@@ -20,19 +22,23 @@ impl State {
 }
 
 impl Partition {
+    pub fn tiered_to(&self) -> Offset {
+        self.latest_tiered(types::LeaderEpoch::NONE).map_or(Offset::ZERO, |found| Offset(found.offset + 1))
+    }
+
     /// Whether the topic is tiered.
-    pub(crate) fn is_tiered(&self) -> bool {
+    pub fn is_tiered(&self) -> bool {
         self.config.load().tiers.is_some()
     }
 
     /// The deleted topic that this one brings back. The published metadata cannot tell: a partition is served before
     /// they name its topic.
-    pub(crate) fn origin(&self) -> Option<Origin> {
+    pub fn origin(&self) -> Option<Origin> {
         self.config.load().tiers?.origin
     }
 
     /// Whether tiering was switched off for the topic, with the word that its copies are to be deleted.
-    pub(crate) fn gives_tiers_up(&self) -> bool {
+    pub fn gives_tiers_up(&self) -> bool {
         self.config.load().deletes_tiers
     }
 
@@ -40,7 +46,7 @@ impl Partition {
     ///
     /// # Errors
     /// Disk errors; damage.
-    pub(crate) fn for_tiers(&self) -> Result<Option<(LocalLog, Policy)>, ReadError> {
+    pub fn for_tiers(&self) -> Result<Option<(LocalLog, Policy)>, ReadError> {
         let config = self.config.load();
         let Some(tiers) = config.tiers else { return Ok(None) };
         let mut state = self.lock();
@@ -75,7 +81,7 @@ impl Partition {
     }
 
     /// The files of a closed segment; `None` when it has gone.
-    pub(crate) fn segment_files(&self, first: Offset) -> Result<Option<SegmentFiles>, DiskError> {
+    pub fn segment_files(&self, first: Offset) -> Result<Option<SegmentFiles>, DiskError> {
         let mut state = self.lock();
         if state.deleted { Ok(None) } else { state.log.segment_files(first) }
     }
@@ -84,7 +90,7 @@ impl Partition {
     ///
     /// The log start offset follows recorded deletions, which a former leader may have made. It never skips records
     /// whose metadata is only missing: reads of those fail until the metadata is restored or the records are deleted.
-    pub(crate) fn on_tiers(&self, remote: &RemoteLog, deleted_end: Offset) {
+    pub fn on_tiers(&self, remote: &RemoteLog, deleted_end: Offset) {
         let mut state = self.lock();
         let (start, local, lineage) = (state.log.log_start(), state.log.local_start(), state.lineage());
         let readable = remote.covered_from(start, local, &lineage);
@@ -105,32 +111,32 @@ impl Partition {
     }
 
     /// Wants the log start moved up, as retention of both tiers has it. It moves once its checkpoint is written.
-    pub(crate) fn want_start(&self, start: Offset) {
+    pub fn want_start(&self, start: Offset) {
         let mut state = self.lock();
         let high_watermark = state.replica.high_watermark();
         state.wanted_start = state.wanted_start.max(start.min(high_watermark));
     }
 
     /// The epochs of the log, and its first offset that is here.
-    pub(crate) fn lineage(&self) -> (Lineage, Offset) {
+    pub fn lineage(&self) -> (Lineage, Offset) {
         let state = self.lock();
         (state.lineage(), state.log.local_start())
     }
 
     /// The aborted transactions of which markers are here, and that overlap offsets of tiered storage.
-    pub(crate) fn local_aborted(&self, from: Offset, upper: Offset) -> Result<Vec<TxnEntry>, DiskError> {
+    pub fn local_aborted(&self, from: Offset, upper: Offset) -> Result<Vec<TxnEntry>, DiskError> {
         self.lock().log.aborted(from, upper)
     }
 
     /// The first offset that is on the leader's disk (KIP-405).
-    pub(crate) fn earliest_local(&self, epoch: LeaderEpoch) -> Result<FoundOffset, Refusal> {
+    pub fn earliest_local(&self, epoch: LeaderEpoch) -> Result<FoundOffset, Refusal> {
         let state = self.lock();
         state.check(epoch)?;
         Ok(at(&state, state.log.local_start()))
     }
 
     /// The last offset that tiered storage holds (KIP-1005); -1 for none.
-    pub(crate) fn latest_tiered(&self, epoch: LeaderEpoch) -> Result<FoundOffset, Refusal> {
+    pub fn latest_tiered(&self, epoch: LeaderEpoch) -> Result<FoundOffset, Refusal> {
         let state = self.lock();
         state.check(epoch)?;
         let has_some = state.log.tiered_to() > state.log.log_start();
@@ -139,7 +145,7 @@ impl Partition {
 
     /// The first offset that tiered storage lacks (KIP-1023); -1 where the topic is not tiered, or nothing is known
     /// yet.
-    pub(crate) fn earliest_pending(&self, epoch: LeaderEpoch) -> Result<FoundOffset, Refusal> {
+    pub fn earliest_pending(&self, epoch: LeaderEpoch) -> Result<FoundOffset, Refusal> {
         let state = self.lock();
         state.check(epoch)?;
         if !state.knows_tiers || !self.is_tiered() {
@@ -149,13 +155,13 @@ impl Partition {
     }
 
     /// Whether records before `local_start` are in tiered storage, which a look-up by time has to search first.
-    pub(crate) fn begins_in_tiers(&self) -> bool {
+    pub fn begins_in_tiers(&self) -> bool {
         let state = self.lock();
         state.log.log_start() < state.log.local_start()
     }
 
     /// Empties the log and begins again at `offset`, after what tiered storage holds.
-    pub(crate) fn begin_tiered(
+    pub fn begin_tiered(
         &self,
         epoch: LeaderEpoch,
         (offset, log_start): (Offset, Offset),
@@ -177,17 +183,17 @@ impl Partition {
     }
 
     /// Whether the leader waits for that.
-    pub(crate) fn awaits_tiers(&self) -> bool {
+    pub fn awaits_tiers(&self) -> bool {
         self.lock().awaits_tiers()
     }
 
     /// Tiered storage has nothing of it.
-    pub(crate) fn begin_without_tiers(&self) {
+    pub fn begin_without_tiers(&self) {
         self.lock().awaits_tiers = false;
     }
 
     /// As [`Partition::begin_tiered`], on a leader whose disk was replaced.
-    pub(crate) fn restore(
+    pub fn restore(
         &self,
         (offset, log_start): (Offset, Offset),
         epochs: &[u8],

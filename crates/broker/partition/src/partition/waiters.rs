@@ -1,7 +1,10 @@
 //! How requests wait at partitions: one that waits for several is woken once, and the commits that it waits for are
 //! asked for at once.
 
-use super::{Event, Partition, Queued, wake};
+use super::Event;
+use super::Partition;
+use super::Queued;
+use super::wake;
 use log_dirs::{Commit, Committer};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -10,7 +13,7 @@ use types::{Awaited, LeaderEpoch, NodeId, Offset, Refusal};
 
 /// Wakes a waiting request, or the thread that looks after it.
 #[derive(Default)]
-pub(crate) struct Signal {
+pub struct Signal {
     /// How many partitions have yet to tell before the request is woken; up to 1, the next one wakes it.
     awaited: AtomicUsize,
     /// One of them told without having what the request waits for.
@@ -22,17 +25,17 @@ pub(crate) struct Signal {
 
 impl Signal {
     /// One that calls `calls` where others wake a request. It is called with no lock held.
-    pub(crate) fn calling(calls: impl Fn() + Send + Sync + 'static) -> Signal {
+    pub fn calling(calls: impl Fn() + Send + Sync + 'static) -> Signal {
         Signal { calls: Some(Box::new(calls)), ..Signal::default() }
     }
 
     /// The request is woken when it was told `times`, however often it was told before.
-    pub(crate) fn expect(&self, times: usize) {
+    pub fn expect(&self, times: usize) {
         self.awaited.store(times, Ordering::Release);
     }
 
     /// One of those that the request waits for has something for it.
-    pub(crate) fn tell(&self) {
+    pub fn tell(&self) {
         let less = |awaited: usize| Some(awaited.saturating_sub(1));
         let before = self.awaited.fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
         if before.is_ok_and(|awaited| awaited <= 1) {
@@ -44,23 +47,23 @@ impl Signal {
     }
 
     /// One of those that will tell next may never have what the request waits for.
-    pub(crate) fn doubt(&self) {
+    pub fn doubt(&self) {
         self.in_doubt.store(true, Ordering::Release);
     }
 
     /// Whether the request has to look again at what it waits for, since it was last asked.
-    pub(crate) fn take_doubt(&self) -> bool {
+    pub fn take_doubt(&self) -> bool {
         self.in_doubt.swap(false, Ordering::AcqRel)
     }
 
     /// Whether it was told as often as expected, and never in doubt: the request has all that it waits for.
-    pub(crate) fn is_fulfilled(&self) -> bool {
+    pub fn is_fulfilled(&self) -> bool {
         // A partition doubts before it tells, so the count has to be read first.
         self.awaited.load(Ordering::Acquire) == 0 && !self.in_doubt.load(Ordering::Acquire)
     }
 
     /// Waits until the request is woken, or ends at once when it was since the last time.
-    pub(crate) async fn notified(&self) {
+    pub async fn notified(&self) {
         self.notify.notified().await;
     }
 }
@@ -68,7 +71,7 @@ impl Signal {
 impl Partition {
     /// As [`Partition::is_committed`]; when they are not, `signal` is told once they are or may never be, and the
     /// commit is asked for with `group`.
-    pub(crate) fn wait_committed(
+    pub fn wait_committed(
         self: &Arc<Self>,
         awaited: Awaited,
         signal: &Arc<Signal>,
@@ -91,7 +94,7 @@ impl Partition {
     }
 
     /// Tells `signal` once after the next such event.
-    pub(crate) fn watch(self: &Arc<Self>, signal: &Arc<Signal>, event: Event) {
+    pub fn watch(self: &Arc<Self>, signal: &Arc<Signal>, event: Event) {
         let mut state = self.lock();
         if !state.readers.iter().any(|(known, of)| Arc::ptr_eq(known, signal) && *of == event) {
             state.readers.push((Arc::clone(signal), event));
@@ -103,7 +106,7 @@ impl Partition {
 
     /// Tells `signal` once more of the log is on disk, for which a commit is asked for with `group`; false when all
     /// of it is.
-    pub(crate) fn wait_durable(self: &Arc<Self>, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
+    pub fn wait_durable(self: &Arc<Self>, signal: &Arc<Signal>, group: &mut CommitGroup) -> bool {
         let mut state = self.lock();
         if !state.replica.awaits_sync() || state.deleted || state.log.offline().is_some() {
             return false;
@@ -119,7 +122,7 @@ impl Partition {
 
     /// Lets the partition rest in a follower's session: `signal` is told once when there is anything to tell the
     /// follower. False when there is already, since it fetched at `offset` and was told of `log_start`.
-    pub(crate) fn rest(&self, follower: NodeId, offset: Offset, log_start: Offset, signal: Signal) -> bool {
+    pub fn rest(&self, follower: NodeId, offset: Offset, log_start: Offset, signal: Signal) -> bool {
         let mut state = self.lock();
         let is_told = (state.log.log_end(), state.log.log_start()) == (offset, log_start);
         let rests = is_told && state.check(LeaderEpoch::NONE).is_ok() && state.replica.is_settled(follower);
@@ -131,7 +134,7 @@ impl Partition {
     }
 
     /// Takes `signal` off all lists.
-    pub(crate) fn forget(&self, signal: &Arc<Signal>) {
+    pub fn forget(&self, signal: &Arc<Signal>) {
         let mut state = self.lock();
         state.readers.retain(|(known, _)| !Arc::ptr_eq(known, signal));
         state.commits.retain(|(_, known)| !Arc::ptr_eq(known, signal));
@@ -141,7 +144,7 @@ impl Partition {
 /// Partitions whose commit is asked for at once, when this is dropped. One by one, the first would begin a round that
 /// all others have to wait for before theirs.
 #[derive(Default)]
-pub(crate) struct CommitGroup {
+pub struct CommitGroup {
     committer: Option<Arc<Committer>>,
     members: Vec<Arc<dyn Commit>>,
 }
@@ -158,7 +161,7 @@ impl CommitGroup {
     }
 
     /// The partitions of the last log dir, whose commit the caller asks for itself.
-    pub(crate) fn take(mut self) -> Vec<Arc<dyn Commit>> {
+    pub fn take(mut self) -> Vec<Arc<dyn Commit>> {
         self.committer = None;
         std::mem::take(&mut self.members)
     }

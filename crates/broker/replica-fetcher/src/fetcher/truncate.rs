@@ -3,12 +3,14 @@
 //!
 //! An error without a refusal means that the leader did not answer. The copier tries again after a pause.
 
-use super::{Copier, PATIENCE};
-use crate::broker::broker_config;
-use crate::node::checkpoint;
-use crate::partitions::partition::{Copied, Partition};
-use crate::replicas::{Key, address_of};
-use crate::tiers::StateAfter;
+use super::Copier;
+use super::PATIENCE;
+use node_context::broker_config;
+use partition::flush::checkpoint;
+use partition::partition::Copied;
+use partition::partition::Partition;
+use crate::Key;
+use remote_log_runtime::StateAfter;
 use partition_log::checkpoint_name::{CLEANER, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::offset_for_leader_epoch_request::{
@@ -74,9 +76,9 @@ impl Copier {
         }
         // A replica that may be elected has every committed record, and only committed records are deleted.
         let is_electable = {
-            let image = self.broker.quorum.borrowed_image();
+            let image = self.deps.context.quorum.borrowed_image();
             let known = image.topics().by_id(key.0).and_then(|topic| topic.partition(key.1));
-            known.is_some_and(|known| known.isr.iter().chain(&known.elr).any(|node| *node == self.broker.node_id))
+            known.is_some_and(|known| known.isr.iter().chain(&known.elr).any(|node| *node == self.deps.context.node_id))
         };
         !is_electable && partition.checkpoints().high_watermark < start
     }
@@ -102,13 +104,13 @@ impl Copier {
         partition: &Partition,
         epoch: LeaderEpoch,
     ) -> Result<(), Option<Refusal>> {
-        let tiers = self.broker.tiers.as_ref().ok_or_else(|| {
+        let tiers = self.deps.tiers.as_ref().ok_or_else(|| {
             let why = "the leader has moved its records to tiered storage, which is off on this node";
             Refusal::new(ErrorCode::KafkaStorageError, why)
         })?;
         let is_late = {
-            let image = self.broker.quorum.borrowed_image();
-            let value = broker_config(&self.broker.config, &image, "follower.fetch.last.tiered.offset.enable");
+            let image = self.deps.context.quorum.borrowed_image();
+            let value = broker_config(&self.deps.context.config, &image, "follower.fetch.last.tiered.offset.enable");
             value.is_some_and(|value| value.eq_ignore_ascii_case("true"))
         };
         let place = if is_late { EARLIEST_PENDING_UPLOAD } else { EARLIEST_LOCAL };
@@ -132,14 +134,14 @@ impl Copier {
 
     /// Writes a checkpoint of the partition's log dir. That of the recovery points has to precede a cut.
     fn checkpoint(&self, partition: &Partition, name: &str) -> Result<(), Refusal> {
-        checkpoint(&self.broker, partition.dir(), name).map_err(|error| {
+        checkpoint(&self.deps.manager, partition.dir(), name).map_err(|error| {
             Refusal::new(ErrorCode::KafkaStorageError, format!("a checkpoint could not be written: {error}"))
         })
     }
 
     /// Where an epoch ended in the leader's log; -1 when the leader does not have it.
     async fn epoch_end(&self, partition: &Partition, epoch: LeaderEpoch) -> Result<Offset, Option<Refusal>> {
-        let address = address_of(&self.broker, self.leader).ok_or(None)?;
+        let address = self.deps.context.address_of(self.leader).ok_or(None)?;
         let asked = OffsetForLeaderPartition {
             partition: partition.tp.partition.0,
             current_leader_epoch: -1,
@@ -152,11 +154,11 @@ impl Copier {
             ..OffsetForLeaderTopic::default()
         };
         let request = OffsetForLeaderEpochRequest {
-            replica_id: self.broker.node_id.0,
+            replica_id: self.deps.context.node_id.0,
             topics: vec![topic],
             ..OffsetForLeaderEpochRequest::default()
         };
-        let peers = &self.broker.replicas.peers;
+        let peers = &self.deps.replicas.peers;
         let end = peers.exchange(&address, &request, EPOCHS_VERSION, PATIENCE, |response| {
             let one = response.topics.first()?.partitions.first()?;
             let is_same = one.error_code == ErrorCode::None.code() && one.leader_epoch == epoch.0;
@@ -167,7 +169,7 @@ impl Copier {
 
     /// The first or the last offset of the leader's log.
     async fn list(&self, partition: &Partition, timestamp: i64) -> Result<Offset, Option<Refusal>> {
-        let address = address_of(&self.broker, self.leader).ok_or(None)?;
+        let address = self.deps.context.address_of(self.leader).ok_or(None)?;
         let asked = ListOffsetsPartition {
             partition_index: partition.tp.partition.0,
             current_leader_epoch: -1,
@@ -180,8 +182,8 @@ impl Copier {
             ..ListOffsetsTopic::default()
         };
         let request =
-            ListOffsetsRequest { replica_id: self.broker.node_id.0, topics: vec![topic], ..Default::default() };
-        let peers = &self.broker.replicas.peers;
+            ListOffsetsRequest { replica_id: self.deps.context.node_id.0, topics: vec![topic], ..Default::default() };
+        let peers = &self.deps.replicas.peers;
         let offset = peers.exchange(&address, &request, LIST_OFFSETS_VERSION, PATIENCE, |response| {
             let one = response.topics.first()?.partitions.first()?;
             (one.error_code == ErrorCode::None.code() && one.offset >= 0).then_some(Offset(one.offset))

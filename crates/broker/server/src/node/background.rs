@@ -2,10 +2,10 @@
 //!
 //! It ticks ten times a second and may wait for disks. Work that must be on time belongs in [`super::heartbeat`].
 
-use super::flush::checkpoint;
+use partition::flush::checkpoint;
 use super::interval::Interval;
-use super::stage;
-use crate::broker::Broker;
+use node_context::stage;
+use apis::Broker;
 use log_dirs::LogDirHandle;
 use partition_log::checkpoint_name;
 use raft_runtime::SnapshotPolicy;
@@ -21,7 +21,7 @@ const RELEASE_INTERVAL_MS: i64 = 2_000;
 
 /// Removes the deleted segments and topics whose time has come, while `goes_on` says so.
 pub(crate) fn remove_due(broker: &Broker, goes_on: &dyn Fn() -> bool) {
-    for handle in broker.log_dirs.iter().filter(|handle| !handle.is_offline()) {
+    for handle in broker.manager.log_dirs.iter().filter(|handle| !handle.is_offline()) {
         handle.deletions.remove_due(&handle.dir, !handle.room.is_full(), goes_on);
     }
 }
@@ -42,26 +42,26 @@ pub(crate) struct Background {
 
 impl Background {
     pub(crate) fn new(broker: Arc<Broker>) -> Self {
-        let now = broker.clock.monotonic();
-        let every = |name: &str| Interval::new(now, broker.config.number(name));
+        let now = broker.context.clock.monotonic();
+        let every = |name: &str| Interval::new(now, broker.context.config.number(name));
         Self {
-            is_starting: !broker.has_begun(),
+            is_starting: !broker.context.has_begun(),
             retention: every("log.retention.check.interval.ms"),
             high_watermarks: every("replica.high.watermark.checkpoint.interval.ms"),
             recovery_points: every("log.flush.offset.checkpoint.interval.ms"),
             retiring: Interval::new(now, RETIRE_INTERVAL_MS),
             releasing: Interval::new(now, RELEASE_INTERVAL_MS),
-            lagging: Interval::new(now, broker.config.number("replica.lag.time.max.ms") / 2),
+            lagging: Interval::new(now, broker.context.config.number("replica.lag.time.max.ms") / 2),
             broker,
         }
     }
 
     /// Does what is due.
     pub(crate) fn tick(&mut self, now: Monotonic, wall: Timestamp) {
-        if self.is_starting && self.broker.stage.load(Ordering::Acquire) == stage::SERVING {
+        if self.is_starting && self.broker.context.stage.load(Ordering::Acquire) == stage::SERVING {
             self.finish_start();
         }
-        self.broker.log_dirs.iter().filter(|handle| !handle.is_offline()).for_each(LogDirHandle::measure);
+        self.broker.manager.log_dirs.iter().filter(|handle| !handle.is_offline()).for_each(LogDirHandle::measure);
         self.broker.rights.audit.flush(false);
         if self.lagging.is_due(now) {
             self.look_for_laggards(now);
@@ -70,14 +70,14 @@ impl Background {
             self.note_high_watermarks();
         }
         if self.recovery_points.is_due(now) {
-            self.broker.log_dirs.iter().for_each(|handle| handle.flusher.want_checkpoint());
+            self.broker.manager.log_dirs.iter().for_each(|handle| handle.flusher.want_checkpoint());
             self.snapshot(wall);
         }
         if self.releasing.is_due(now) {
-            (self.broker.release_memory)(false);
+            (self.broker.context.release_memory)(false);
         }
         if self.retiring.is_due(now) {
-            let filled = self.broker.log_dirs.iter().filter(|handle| !handle.write_ahead.is_empty());
+            let filled = self.broker.manager.log_dirs.iter().filter(|handle| !handle.write_ahead.is_empty());
             filled.for_each(|handle| handle.flusher.want_retire());
         }
         if self.retention.is_due(now) {
@@ -88,14 +88,14 @@ impl Background {
     /// Runs once the broker is unfenced. It has then caught up with the metadata, so stray directories are known.
     fn finish_start(&mut self) {
         self.is_starting = false;
-        self.broker.partitions.put_strays_aside();
-        self.broker.ready.store(true, Ordering::Release);
+        self.broker.manager.partitions.put_strays_aside();
+        self.broker.context.ready.store(true, Ordering::Release);
         tracing::info!("this node serves");
     }
 
     fn note_high_watermarks(&self) {
-        for (at, handle) in self.broker.log_dirs.iter().enumerate().filter(|(_, handle)| !handle.is_offline()) {
-            if let Err(error) = checkpoint(&self.broker, at, checkpoint_name::HIGH_WATERMARK) {
+        for (at, handle) in self.broker.manager.log_dirs.iter().enumerate().filter(|(_, handle)| !handle.is_offline()) {
+            if let Err(error) = checkpoint(&self.broker.manager, at, checkpoint_name::HIGH_WATERMARK) {
                 tracing::error!(%error, "a checkpoint could not be written");
                 handle.fail(&error);
             }
@@ -104,26 +104,26 @@ impl Background {
 
     /// Followers that were not caught up for too long are no longer waited for.
     fn look_for_laggards(&self, now: Monotonic) {
-        let lag_max_ms = self.broker.config.number("replica.lag.time.max.ms");
-        for (key, partition) in self.broker.partitions.with_keys() {
-            self.broker.replicas.in_sync.look(key, &partition, &self.broker.quorum.borrowed_image(), now, lag_max_ms);
+        let lag_max_ms = self.broker.context.config.number("replica.lag.time.max.ms");
+        for (key, partition) in self.broker.manager.partitions.with_keys() {
+            self.broker.replicas.in_sync.look(key, &partition, &self.broker.context.quorum.borrowed_image(), now, lag_max_ms);
         }
     }
 
     fn snapshot(&self, wall: Timestamp) {
-        let policy = SnapshotPolicy::of(&self.broker.config);
-        if let Err(error) = self.broker.quorum.snapshot_if_due(wall, &policy) {
+        let policy = SnapshotPolicy::of(&self.broker.context.config);
+        if let Err(error) = self.broker.context.quorum.snapshot_if_due(wall, &policy) {
             tracing::error!(%error, "the snapshot of the metadata could not be written");
         }
     }
 
     fn retain(&self, now: Monotonic, wall: Timestamp) {
-        for partition in self.broker.partitions.all() {
+        for partition in self.broker.manager.partitions.all() {
             if let Some(deletion) = partition.maintain(now, wall) {
-                self.broker.log_dirs[partition.dir()].deletions.add(deletion);
+                self.broker.manager.log_dirs[partition.dir()].deletions.add(deletion);
             }
             partition.release_files();
         }
-        self.broker.cold_reads.let_go();
+        self.broker.manager.cold_reads.let_go();
     }
 }

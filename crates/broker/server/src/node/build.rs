@@ -4,33 +4,52 @@ mod subscriber;
 
 use super::StartError;
 use super::dirs::Dirs;
-use crate::api::records::fetch::FollowerFetches;
-use crate::api::service::ConnectionMetrics;
-use crate::authentication::{Authentication, token_key};
-use crate::broker::{Broker, GroupProtocols, NodeEndpoint};
-use crate::coordinators::markers::Tellings;
-use crate::coordinators::{
-    Cuts, Driver, GroupCoordinator, ProducerIds, ShareCoordinator, TransactionCoordinator, group_settings,
-    share_settings, transaction_settings,
-};
-use crate::halt::Halt;
-use crate::lag::Histories;
-use crate::node::environment::{Environment, Lanes, Network};
-use crate::node::lifecycle::{HEARTBEAT_VERSION, REGISTRATION_VERSION, Registration, stage};
+use apis::api::records::fetch::FollowerFetches;
+use apis::api::service::ConnectionMetrics;
+use apis::authentication::Authentication;
+use apis::authentication::token_key;
+use apis::Broker;
+use coordinator_runtime::GroupProtocols;
+use node_context::NodeEndpoint;
+use coordinator_runtime::coordinators::markers::Tellings;
+use coordinator_runtime::coordinators::Cuts;
+use coordinator_runtime::coordinators::Driver;
+use coordinator_runtime::coordinators::GroupCoordinator;
+use coordinator_runtime::coordinators::ProducerIds;
+use coordinator_runtime::coordinators::ShareCoordinator;
+use coordinator_runtime::coordinators::TransactionCoordinator;
+use coordinator_runtime::coordinators::group_settings;
+use coordinator_runtime::coordinators::share_settings;
+use coordinator_runtime::coordinators::transaction_settings;
+use node_context::Halt;
+use coordinator_runtime::lag::Histories;
+use crate::node::environment::Environment;
+use node_context::Lanes;
+use crate::node::environment::Network;
+use crate::node::lifecycle::HEARTBEAT_VERSION;
+use crate::node::lifecycle::REGISTRATION_VERSION;
+use crate::node::lifecycle::Registration;
+use node_context::stage;
 use crate::node::watches;
-use crate::partitions::{Ahead, Folders, Partitions};
-use crate::replicas::Replicas;
-use crate::request::living::Living;
-use crate::request::pushed::Pushed;
-use crate::shares::Shares;
-use crate::tiers::Tiers;
+use partition::Ahead;
+use partition::Folders;
+use partition::Partitions;
+use replica_fetcher::Replicas;
+use apis::request::liveness::Living;
+use apis::request::pushed::Pushed;
+use coordinator_runtime::shares::Shares;
+use remote_log_runtime::Tiers;
 use config::{Endpoint, Listener, NodeConfig};
 use controller::{Controller, Settings, TokenRules};
 use log_dirs::ColdReads;
 use log_dirs::LogDirHandle;
 use log_dirs::RecoveryProgress;
 use network::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeers};
+use apis::request::authorization::Rights;
+use coordinator_runtime::Coordinators;
+use node_context::NodeContext;
 use parking_lot::Mutex;
+use partition::ReplicaManager;
 use partition_log::{Committed, DiskError, SyncTicket};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_registration_request::{self as registration, BrokerRegistrationRequest};
@@ -46,28 +65,6 @@ use subscriber::{Policies, subscriber};
 use telemetry::Metrics;
 use types::{BrokerEpoch, Clock, NodeId, SeededRng, Uuid};
 
-/// Makes one round of a log dir's committer durable.
-pub(crate) fn sync_round(
-    handle: &LogDirHandle,
-    metrics: &Metrics,
-    clock: &dyn Clock,
-    tickets: &[SyncTicket],
-) -> Result<(), DiskError> {
-    let started = clock.monotonic();
-    handle.write_ahead.on_round(started);
-    let synced = partition_log::commit(
-        handle.dir.disk().as_ref(),
-        handle.dir.path(),
-        Some(handle.write_ahead.as_ref()),
-        tickets,
-    );
-    metrics.commits.add(1);
-    metrics.commit_seconds.observe(clock.monotonic().since(started));
-    if synced? == Committed::WriteAhead && handle.write_ahead.is_filling() {
-        handle.flusher.want_retire();
-    }
-    Ok(())
-}
 
 /// Listeners with the addresses that they are bound to.
 pub(super) type Addresses = Vec<(Listener, SocketAddr)>;
@@ -145,7 +142,7 @@ fn assemble(
     let (authentication, tiers) = outside(config, environment).map_err(StartError::Configuration)?;
     let lanes = lanes(config, environment, &authentication);
     let replicas = Replicas::new(config, Arc::clone(&lanes.replicas));
-    let coordinators = Coordinators::new(config, clock, &partitions, &metrics, rng);
+    let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
     let policies = Policies::new(config, clock, &replicas, &authentication).map_err(StartError::Configuration)?;
     let subscriber = subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
     let quorum = MetadataQuorum::new(loaded, around_metadata(config, &dirs.handles, clock, &lanes), subscriber);
@@ -156,48 +153,43 @@ fn assemble(
     let (addresses, sockets) = bind(config, environment.network, &authentication, &metrics, &policies.quotas, &memory)?;
     let registration = registration(config, &dirs, &addresses, incarnation);
     let epoch = if is_cluster { BrokerEpoch::NONE } else { register(&controller, &registration)? };
-    let broker = Arc::new(Broker {
-        clock: Arc::clone(clock),
+    let sessions = Mutex::new(FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64())));
+    let context = Arc::new(NodeContext {
         node_id: NodeId(config.node_id),
         cluster_id: dirs.cluster_id,
-        partitions,
+        config: Arc::clone(config),
+        clock: Arc::clone(clock),
+        metrics,
+        secrets: Mutex::new(SeededRng::new(rng.next_u64())),
         quorum,
         controller,
-        log_dirs: dirs.handles,
-        follower_fetches: FollowerFetches::default(),
-        sessions: Mutex::new(FetchSessions::new(config.fetch_session_slots, SeededRng::new(rng.next_u64()))),
-        producer_ids: ProducerIds::default(),
-        driver: coordinators.driver,
-        groups: coordinators.groups,
-        transactions: coordinators.transactions,
-        share_states: coordinators.share_states,
-        share_cuts: Cuts::default(),
-        shares: coordinators.shares,
-        tellings: Tellings::default(),
-        secrets: Mutex::new(SeededRng::new(rng.next_u64())),
-        cold_reads: ColdReads::default(),
-        tiers,
-        request_memory: memory,
-        metrics,
-        rights: policies.rights,
-        throttle: policies.throttle,
-        pushed: Pushed::new(usize::try_from(config.number("thalweg.metrics.series.max")).unwrap_or(0)),
+        lanes,
+        inter_broker_listener: config.inter_broker_listener().to_owned(),
+        controllers: controller_endpoints(config, &addresses),
         epoch: AtomicI64::new(epoch.0),
+        stage: AtomicU8::new(if is_cluster { stage::STARTING } else { stage::SERVING }),
         ready: AtomicBool::new(false),
         halt: Halt::default(),
-        stage: AtomicU8::new(if is_cluster { stage::STARTING } else { stage::SERVING }),
+        release_memory: environment.release_memory,
+    });
+    let (log_dirs, cold_reads) = (dirs.handles, ColdReads::default());
+    let manager = Arc::new(ReplicaManager { context: Arc::clone(&context), partitions, log_dirs, cold_reads });
+    let broker = Arc::new(Broker {
+        coordinators: coordinators.connect(&manager, Arc::clone(&policies.rights)),
+        context,
+        manager,
+        replicas,
+        tiers,
+        authentication,
+        rights: policies.rights,
+        throttle: policies.throttle,
+        request_memory: memory,
+        sessions,
+        follower_fetches: FollowerFetches::default(),
+        pushed: Pushed::new(usize::try_from(config.number("thalweg.metrics.series.max")).unwrap_or(0)),
         living: Living::default(),
         departed: policies.departed,
-        histories: Histories::default(),
-        lanes,
-        replicas,
-        inter_broker_listener: config.inter_broker_listener().to_owned(),
         schemas: OnceLock::new(),
-        group_protocols: group_protocols(config),
-        release_memory: environment.release_memory,
-        controllers: controller_endpoints(config, &addresses),
-        config: Arc::clone(config),
-        authentication,
     });
     Ok(Built { broker, addresses, sockets, registration, is_cluster })
 }
@@ -247,7 +239,7 @@ fn link(
 }
 
 /// The coordinators, which share a thread.
-struct Coordinators {
+struct CoordinatorParts {
     driver: Arc<Driver>,
     groups: Arc<GroupCoordinator>,
     transactions: Arc<TransactionCoordinator>,
@@ -255,14 +247,33 @@ struct Coordinators {
     shares: Arc<Shares>,
 }
 
-impl Coordinators {
+impl CoordinatorParts {
+    /// Joins the parts with the subsystems that are built after them.
+    fn connect(self, manager: &Arc<ReplicaManager>, rights: Arc<Rights>) -> Arc<Coordinators> {
+        Arc::new(Coordinators {
+            context: Arc::clone(&manager.context),
+            manager: Arc::clone(manager),
+            driver: self.driver,
+            groups: self.groups,
+            group_protocols: group_protocols(&manager.context.config),
+            histories: Histories::default(),
+            transactions: self.transactions,
+            tellings: Tellings::default(),
+            producer_ids: ProducerIds::default(),
+            share_states: self.share_states,
+            share_cuts: Cuts::default(),
+            shares: self.shares,
+            authorize_dead_letters: Box::new(move |action| rights.authorize_deferred("DeadLetterQueue", action)),
+        })
+    }
+
     fn new(
         config: &Arc<NodeConfig>,
         clock: &Arc<dyn Clock>,
         partitions: &Arc<Partitions>,
         metrics: &Arc<Metrics>,
         rng: &mut SeededRng,
-    ) -> Coordinators {
+    ) -> CoordinatorParts {
         let driver = Arc::new(Driver::default());
         let parts = || (Arc::clone(clock), Arc::clone(partitions), Arc::clone(metrics));
         let ((clock, partitions, metrics), rng) = (parts(), SeededRng::new(rng.next_u64()));
@@ -272,7 +283,7 @@ impl Coordinators {
         let transactions = TransactionCoordinator::for_transactions(clock, partitions, metrics, settings, &driver);
         let ((clock, partitions, metrics), settings) = (parts(), share_settings(config));
         let share_states = ShareCoordinator::for_shares(clock, partitions, metrics, settings, &driver);
-        Coordinators { driver, groups, transactions, share_states, shares: Shares::new(config) }
+        CoordinatorParts { driver, groups, transactions, share_states, shares: Shares::new(config) }
     }
 }
 

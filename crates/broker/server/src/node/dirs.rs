@@ -1,8 +1,11 @@
 //! The log dirs of a starting node: locked, checked against each other, with what was found in them.
 
-use super::{StartError, without_logs};
+use super::StartError;
+use super::without_logs;
 use crate::node::environment::Environment;
-use crate::partitions::{Folders, Found, Left};
+use partition::Folders;
+use partition::Found;
+use partition::Left;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
 use partition_log::{DiskError, LogDir, LogDirState, LogError, OffsetCheckpoint, PartitionDir, WriteAhead};

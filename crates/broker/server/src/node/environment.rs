@@ -2,6 +2,8 @@
 //! its start, and a source of seeds.
 
 use network::Peers;
+use node_context::Lanes;
+use partition::{DisabledSafetyChecks, Workers};
 use partition_log::{BoundedDisk, Disk, RealDisk};
 use remote_storage::ObjectStore;
 use std::fmt::Debug;
@@ -45,71 +47,9 @@ pub struct TiersOutside {
     pub peers: Arc<dyn Peers>,
 }
 
-/// Measures that a node leaves out, so that a test can show that it would notice.
-#[derive(Clone, Copy, Debug, Default)]
-pub struct DisabledSafetyChecks {
-    /// Of its logs.
-    pub logs: partition_log::DisabledSafetyChecks,
-    /// Of its replicas.
-    pub replicas: replication::DisabledSafetyChecks,
-    /// A replica whose log dir is gone is not made anew while the partition counts on it (R47).
-    pub skip_lost_replica_wait: types::NegativeControl,
-}
 
-/// The connections of a node to the others. A node answers the requests of one connection in their order, so requests
-/// that may wait there have a connection apart from those that must not.
-#[derive(Clone, Debug)]
-pub struct Lanes {
-    /// For the quorum's votes and records.
-    pub quorum: Arc<dyn Peers>,
-    /// For signs of life of brokers. Their timeout is short, and ends the connection.
-    pub signs: Arc<dyn Peers>,
-    /// For asking replicas which leader epoch they know.
-    pub epochs: Arc<dyn Peers>,
-    /// For heartbeats to the controller.
-    pub heartbeats: Arc<dyn Peers>,
-    /// For the node's other requests to the controller.
-    pub controller: Arc<dyn Peers>,
-    /// For requests of clients that are forwarded to the controller.
-    pub forwarded: Arc<dyn Peers>,
-    /// For the records of partitions.
-    pub replicas: Arc<dyn Peers>,
-    /// For questions to the coordinators of transactions.
-    pub transactions: Arc<dyn Peers>,
-    /// For the markers that end transactions, which wait for all replicas.
-    pub markers: Arc<dyn Peers>,
-    /// For questions to the share coordinators.
-    pub shares: Arc<dyn Peers>,
-    /// For what metrics tell of other nodes' logs.
-    pub observation: Arc<dyn Peers>,
-}
 
-impl Lanes {
-    /// Sends every kind of request through the same `peers`.
-    pub fn shared(peers: &Arc<dyn Peers>) -> Lanes {
-        let lane = || Arc::clone(peers);
-        Lanes {
-            quorum: lane(),
-            controller: lane(),
-            heartbeats: lane(),
-            forwarded: lane(),
-            replicas: lane(),
-            transactions: lane(),
-            markers: lane(),
-            shares: lane(),
-            observation: lane(),
-            signs: lane(),
-            epochs: lane(),
-        }
-    }
-}
 
-/// Does work of a few pieces that the node waits for.
-pub trait Workers: Debug + Send + Sync {
-    /// Calls `work` once with each number below `count`, at the same time or one after another, and returns when all
-    /// calls have.
-    fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync));
-}
 
 /// Workers that are none: the caller does one piece after another, so that each run is like the last.
 #[derive(Clone, Copy, Debug)]

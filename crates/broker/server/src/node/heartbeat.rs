@@ -6,10 +6,11 @@
 
 use super::errands::Errands;
 use super::interval::Interval;
-use super::lifecycle::{Lifecycle, Registration};
+use super::lifecycle::Lifecycle;
+use super::lifecycle::Registration;
 use super::pending_listeners::PendingListeners;
 use super::watches::Watches;
-use crate::broker::Broker;
+use apis::Broker;
 use controller::{Controller, VersionedRecord};
 use protocol::messages::assign_replicas_to_dirs_request::AssignReplicasToDirsRequest;
 use std::sync::Arc;
@@ -38,7 +39,7 @@ pub(super) struct Heartbeat {
 
 impl Heartbeat {
     pub(super) fn new(broker: Arc<Broker>, registration: Registration, listeners: PendingListeners) -> Self {
-        let (now, config) = (broker.clock.monotonic(), &broker.config);
+        let (now, config) = (broker.context.clock.monotonic(), &broker.context.config);
         let every = |interval_ms| Interval::new(now, interval_ms);
         let balance_ms = match config.value("auto.leader.rebalance.enable") {
             Some("true") => config.number("leader.imbalance.check.interval.seconds").saturating_mul(1_000),
@@ -64,7 +65,7 @@ impl Heartbeat {
         // Before the heartbeat, which may report that the log dir of a new partition has failed.
         self.assign_replicas();
         self.requests.go_on();
-        self.lifecycle.step(now, &self.broker.offline_dirs(), &mut self.requests);
+        self.lifecycle.step(now, &self.broker.manager.offline_dirs(), &mut self.requests);
         self.watches.look(&self.broker);
         if let Err(error) = self.run_controller_tasks(now) {
             tracing::error!(%error, "the controller failed to append to the metadata log");
@@ -72,7 +73,7 @@ impl Heartbeat {
     }
 
     fn run_controller_tasks(&mut self, now: Monotonic) -> Result<(), Refusal> {
-        let (quorum, wall) = (&self.broker.quorum, self.broker.clock.wall());
+        let (quorum, wall) = (&self.broker.context.quorum, self.broker.context.clock.wall());
         quorum.fence_brokers()?;
         for (interval, task) in &mut self.controller_tasks {
             if interval.is_due(now) && !quorum.try_append(|controller| task(controller, wall))? {
@@ -85,12 +86,12 @@ impl Heartbeat {
     /// Reports the log dirs of new replicas to the controller (KIP-858). A later start then does not re-create a
     /// replica whose log dir is missing.
     fn assign_replicas(&mut self) {
-        let epoch = self.broker.epoch.load(Ordering::Acquire);
+        let epoch = self.broker.context.epoch.load(Ordering::Acquire);
         // One request at a time, so that an older assignment cannot overtake a newer one.
         if epoch < 0 || Arc::strong_count(&self.assigning) > 1 {
             return;
         }
-        let requests = self.broker.partitions.assignments.requests(self.broker.node_id, epoch);
+        let requests = self.broker.manager.partitions.assignments.requests(self.broker.context.node_id, epoch);
         if requests.is_empty() {
             return;
         }
@@ -107,14 +108,14 @@ impl Heartbeat {
 /// Sends one request. Assignments that the controller has not decided on are sent again at a later tick.
 async fn send_assignments(broker: &Broker, request: &AssignReplicasToDirsRequest) {
     use ErrorCode::{BrokerIdNotRegistered, NotController, RequestTimedOut, StaleBrokerEpoch};
-    let code = match broker.controller.ask_wherever(0, request, ASSIGN_TIMEOUT).await {
+    let code = match broker.context.controller.ask_wherever(0, request, ASSIGN_TIMEOUT).await {
         Ok(response) => ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError),
         Err(refusal) => refusal.code,
     };
     match code {
         NotController | RequestTimedOut | StaleBrokerEpoch | BrokerIdNotRegistered => {}
         // UNSUPPORTED_VERSION: this `metadata.version` does not record log dirs.
-        ErrorCode::None | ErrorCode::UnsupportedVersion => broker.partitions.assignments.settle(request),
+        ErrorCode::None | ErrorCode::UnsupportedVersion => broker.manager.partitions.assignments.settle(request),
         _ => tracing::error!(?code, "the controller rejected the log dir assignments of replicas"),
     }
 }

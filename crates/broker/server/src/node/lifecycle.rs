@@ -6,7 +6,8 @@
 mod listing;
 mod patience;
 
-use crate::broker::Broker;
+use apis::Broker;
+use node_context::stage;
 use crate::node::errands::Errands;
 use crate::node::pending_listeners::PendingListeners;
 use listing::{Listing, register_controller};
@@ -32,16 +33,6 @@ const TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two attempts to register, and two looks whether the broker may serve, ms.
 const RETRY_MS: i64 = 50;
 
-/// How far a node is in its life, as all of its parts see it.
-pub(crate) mod stage {
-    /// The controller has not let the broker serve yet: clients are sent away.
-    pub(crate) const STARTING: u8 = 0;
-    pub(crate) const SERVING: u8 = 1;
-    /// The broker wants to stop, and serves until its partitions have other leaders.
-    pub(crate) const LEAVING: u8 = 2;
-    /// The controller lets it go.
-    pub(crate) const FREE: u8 = 3;
-}
 
 /// The requests by which a node registers.
 #[derive(Clone, Debug)]
@@ -86,18 +77,18 @@ pub(crate) struct Lifecycle {
 impl Lifecycle {
     /// Of a broker that is registered already when its epoch is known.
     pub(super) fn new(broker: Arc<Broker>, registration: Registration, listeners: PendingListeners) -> Self {
-        let is_known = broker.epoch.load(Ordering::Acquire) >= 0;
+        let is_known = broker.context.epoch.load(Ordering::Acquire) >= 0;
         Self {
             stage: if is_known { Stage::Known } else { Stage::New },
-            next: broker.clock.monotonic(),
-            interval_ms: broker.config.number("broker.heartbeat.interval.ms"),
+            next: broker.context.clock.monotonic(),
+            interval_ms: broker.context.config.number("broker.heartbeat.interval.ms"),
             told_offline: 0,
             told_offset: -1,
             failure: None,
             patience: Patience::default(),
             listing: Listing::default(),
             listeners,
-            next_broadcast: broker.clock.monotonic(),
+            next_broadcast: broker.context.clock.monotonic(),
             registration,
             broker,
         }
@@ -105,7 +96,7 @@ impl Lifecycle {
 
     /// Looks at what was answered, and says what is due.
     pub(crate) fn step(&mut self, now: Monotonic, offline: &[Uuid], errands: &mut Errands) {
-        let reached = self.broker.stage.load(Ordering::Acquire);
+        let reached = self.broker.context.stage.load(Ordering::Acquire);
         if reached == stage::FREE {
             // The broker is fenced. Another heartbeat would let it serve again, and leave others waiting for it until
             // its session is over.
@@ -148,23 +139,23 @@ impl Lifecycle {
             Stage::Known => false,
             Stage::New | Stage::Registering(_) | Stage::Told => return,
         };
-        if now >= self.next_broadcast && (is_overdue || self.failure.is_some() || self.broker.quorum.is_busy()) {
+        if now >= self.next_broadcast && (is_overdue || self.failure.is_some() || self.broker.context.quorum.is_busy()) {
             self.next_broadcast = now.plus_millis(self.interval_ms);
-            self.broker.controller.broadcast_heartbeat(HEARTBEAT_VERSION, &self.broker.heartbeat(offline), TIMEOUT);
+            self.broker.context.controller.broadcast_heartbeat(HEARTBEAT_VERSION, &self.broker.manager.heartbeat(offline), TIMEOUT);
         }
     }
 
     /// Warns when the node has been without its controller for a while, and halts a start that is refused for good.
     fn report_failure(&mut self, now: Monotonic, is_starting: bool) {
-        let Some(failure) = self.broker.quorum.why_leaderless().or_else(|| self.failure.clone()) else {
+        let Some(failure) = self.broker.context.quorum.why_leaderless().or_else(|| self.failure.clone()) else {
             self.patience = Patience::default();
             return;
         };
-        let limit_ms = is_starting.then(|| self.broker.config.number("initial.broker.registration.timeout.ms"));
+        let limit_ms = is_starting.then(|| self.broker.context.config.number("initial.broker.registration.timeout.ms"));
         match self.patience.judge(now, failure.code, limit_ms) {
             Verdict::Wait => {}
             Verdict::Warn => tracing::warn!(why = %failure.message, "this node waits for its controller"),
-            Verdict::GiveUp => self.broker.halt.set(format!("the node cannot join its cluster: {}", failure.message)),
+            Verdict::GiveUp => self.broker.context.halt.set(format!("the node cannot join its cluster: {}", failure.message)),
         }
     }
 
@@ -173,7 +164,7 @@ impl Lifecycle {
         let why = match (code, refusal) {
             (ErrorCode::None, _) => return None,
             (ErrorCode::DuplicateBrokerRegistration, _) => {
-                let (image, node) = (self.broker.image(), self.broker.node_id);
+                let (image, node) = (self.broker.context.image(), self.broker.context.node_id);
                 let holder = image.broker(node).and_then(|holder| holder.record.end_points.first());
                 let at = holder.map_or_else(String::new, |at| format!(" at {}:{}", at.host, at.port));
                 format!("another broker{at} has node.id {node}: give each node an id of its own")
@@ -189,9 +180,9 @@ impl Lifecycle {
 
     /// Whether another broker that stops waits until this one has heard who leads its partitions.
     fn is_awaited(&self) -> bool {
-        let image = self.broker.quorum.borrowed_image();
+        let image = self.broker.context.quorum.borrowed_image();
         let leaves = |other: &BrokerRegistration| {
-            other.is_shutting_down() && !other.is_fenced() && other.node() != self.broker.node_id
+            other.is_shutting_down() && !other.is_fenced() && other.node() != self.broker.context.node_id
         };
         image.provenance().offset.0 > self.told_offset && image.brokers().any(leaves)
     }
@@ -207,7 +198,7 @@ impl Lifecycle {
             };
             let answer = match (controller, &request.broker) {
                 (Ok(()), Some(request)) => {
-                    broker.controller.ask_wherever(REGISTRATION_VERSION, request, TIMEOUT).await.map(Some)
+                    broker.context.controller.ask_wherever(REGISTRATION_VERSION, request, TIMEOUT).await.map(Some)
                 }
                 (Ok(()), None) => Ok(None),
                 (Err(refusal), _) => Err(refusal),
@@ -233,7 +224,7 @@ impl Lifecycle {
             }
             (Ok(Some(response)), ErrorCode::None) => {
                 tracing::info!(epoch = response.broker_epoch, "the controller has registered this broker");
-                self.broker.epoch.store(response.broker_epoch, Ordering::Release);
+                self.broker.context.epoch.store(response.broker_epoch, Ordering::Release);
                 self.stage = Stage::Known;
             }
             // No controller yet, or one that still waits for an earlier start of this broker.
@@ -251,16 +242,16 @@ impl Lifecycle {
 
     fn beat(&mut self, now: Monotonic, offline: &[Uuid], want_shut_down: bool, errands: &mut Errands) {
         self.told_offline = offline.len();
-        let request = BrokerHeartbeatRequest { want_shut_down, ..self.broker.heartbeat(offline) };
+        let request = BrokerHeartbeatRequest { want_shut_down, ..self.broker.manager.heartbeat(offline) };
         self.told_offset = request.current_metadata_offset;
         let can_unfence = request.current_metadata_offset >= request.broker_epoch;
         if can_unfence && let Err(error) = self.listeners.listen() {
-            return self.broker.halt.set(error.to_string());
+            return self.broker.context.halt.set(error.to_string());
         }
         let (sender, receiver) = oneshot::channel();
         let broker = Arc::clone(&self.broker);
         errands.add(async move {
-            drop(sender.send(broker.controller.heartbeat(HEARTBEAT_VERSION, &request, TIMEOUT).await));
+            drop(sender.send(broker.context.controller.heartbeat(HEARTBEAT_VERSION, &request, TIMEOUT).await));
         });
         self.stage = Stage::Beating(receiver);
         self.next = now.plus_millis(self.interval_ms);
@@ -276,7 +267,7 @@ impl Lifecycle {
         match (answer, code) {
             (Ok(response), ErrorCode::None) => {
                 if response.should_shut_down {
-                    self.broker.stage.store(stage::FREE, Ordering::Release);
+                    self.broker.context.stage.store(stage::FREE, Ordering::Release);
                 } else if response.is_fenced {
                     self.next = now.plus_millis(RETRY_MS);
                 } else {
@@ -300,11 +291,11 @@ impl Lifecycle {
     /// Starts serving clients, after the controller has unfenced the broker.
     fn serve(&mut self) {
         let before =
-            self.broker.stage.compare_exchange(stage::STARTING, stage::SERVING, Ordering::AcqRel, Ordering::Acquire);
+            self.broker.context.stage.compare_exchange(stage::STARTING, stage::SERVING, Ordering::AcqRel, Ordering::Acquire);
         if before.is_ok()
             && let Err(error) = self.listeners.accept()
         {
-            self.broker.halt.set(error.to_string());
+            self.broker.context.halt.set(error.to_string());
         }
     }
 }

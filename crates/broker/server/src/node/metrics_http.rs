@@ -9,8 +9,9 @@
 //!
 //! It has its own thread and starts before the broker, because recovery after a crash can take long.
 
-use super::{StartError, scrape};
-use crate::broker::Broker;
+use super::StartError;
+use super::scrape;
+use apis::Broker;
 use http_server::{Answer, Body, Limits, ListenError, Listener, ListenerOptions, Request, Response, Service};
 use log_dirs::RecoveryProgress;
 use parking_lot::Mutex;
@@ -68,14 +69,14 @@ impl Observed {
                 Ok(()) => self.metrics(&services).await,
                 Err(rejected) => rejected.into(),
             },
-            "/healthz" => match broker.and_then(|broker| broker.unhealthy()) {
+            "/healthz" => match broker.and_then(|broker| broker.manager.unhealthy()) {
                 None => report(true, "ok"),
                 Some(reason) => report(false, &reason),
             },
             "/healthz/services" if services.iter().all(|service| service.is_up) => report(true, "ok"),
             "/healthz/services" => report(false, "a service is down"),
             "/readyz" => match broker {
-                Some(broker) if broker.is_ready() => Response::text(200, "ready"),
+                Some(broker) if broker.context.is_ready() => Response::text(200, "ready"),
                 Some(_) => Response::text(503, "not ready"),
                 None => Response::text(503, &self.progress.text()),
             },

@@ -1,7 +1,7 @@
 //! Threads that many nodes never have work for. Housekeeping starts each once there is some, so that neither a start
 //! nor a node at rest pays for it.
 
-use crate::broker::Broker;
+use apis::Broker;
 use parking_lot::Mutex;
 use std::thread::JoinHandle;
 
@@ -40,7 +40,7 @@ impl OnDemand {
         {
             match std::thread::Builder::new().name(name.clone()).spawn(body) {
                 Ok(thread) => *state = State::Running(thread),
-                Err(error) => broker.halt.set(format!("thread {name} cannot be started: {error}")),
+                Err(error) => broker.context.halt.set(format!("thread {name} cannot be started: {error}")),
             }
         }
     }

@@ -72,7 +72,10 @@ fn may_return() -> bool {
 
 #[cfg(test)]
 mod tests {
-    use super::{GIVES_WAY, give_way, in_spare_time, may_return};
+    use super::GIVES_WAY;
+    use super::give_way;
+    use super::in_spare_time;
+    use super::may_return;
 
     /// The policy of the calling thread by the kernel's number, and its nice value.
     fn of_itself() -> (u32, i32) {

@@ -4,7 +4,7 @@
 mod groups;
 mod process;
 
-use crate::broker::Broker;
+use apis::Broker;
 use metadata::MetadataImage;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -19,8 +19,8 @@ pub(crate) fn render(metrics: &Metrics) -> String {
 /// All metrics as text. Other nodes may be asked what groups have left in their partitions.
 pub(crate) async fn text(broker: &Arc<Broker>, services: &[ServiceStatus]) -> String {
     measure(broker);
-    let image = broker.image();
-    let series_max = usize::try_from(broker.config.number("thalweg.metrics.series.max")).unwrap_or(0);
+    let image = broker.context.image();
+    let series_max = usize::try_from(broker.context.config.number("thalweg.metrics.series.max")).unwrap_or(0);
     let mut out = Exposition::new(series_max);
     process::write(&mut out);
     process::write_services(services, &mut out);
@@ -29,12 +29,12 @@ pub(crate) async fn text(broker: &Arc<Broker>, services: &[ServiceStatus]) -> St
     let places = groups::write(broker, series_max, &mut out).await;
     of_partitions(&led(broker, &image), &mut out);
     groups::write_again(&places, &mut out);
-    for (metric, series) in &broker.pushed.all(broker.clock.monotonic()) {
+    for (metric, series) in &broker.pushed.all(broker.context.clock.monotonic()) {
         out.write_pushed(metric, series);
     }
     let (exported, left_out) = out.finish();
-    set(&broker.metrics.left_out_series, left_out);
-    render(&broker.metrics) + &exported
+    set(&broker.context.metrics.left_out_series, left_out);
+    render(&broker.context.metrics) + &exported
 }
 
 fn set(gauge: &Gauge, value: impl TryInto<i64>) {
@@ -43,35 +43,35 @@ fn set(gauge: &Gauge, value: impl TryInto<i64>) {
 
 /// Brings the node's own metrics up to date.
 fn measure(broker: &Broker) {
-    let (metrics, partitions) = (&broker.metrics, broker.partitions.all());
+    let (metrics, partitions) = (&broker.context.metrics, broker.manager.partitions.all());
     set(&metrics.partitions, partitions.len());
     set(&metrics.log_size_bytes, partitions.iter().map(|partition| partition.size_bytes()).sum::<u64>());
-    set(&metrics.offline_log_dirs, broker.log_dirs.iter().filter(|dir| dir.is_offline()).count());
-    set(&metrics.full_log_dirs, broker.log_dirs.iter().filter(|dir| dir.room.is_full()).count());
-    broker.groups.measure();
-    broker.transactions.measure();
-    broker.share_states.measure();
-    broker.metrics.shares.sessions.set(i64::try_from(broker.shares.sessions().len()).unwrap_or(i64::MAX));
+    set(&metrics.offline_log_dirs, broker.manager.log_dirs.iter().filter(|dir| dir.is_offline()).count());
+    set(&metrics.full_log_dirs, broker.manager.log_dirs.iter().filter(|dir| dir.room.is_full()).count());
+    broker.coordinators.groups.measure();
+    broker.coordinators.transactions.measure();
+    broker.coordinators.share_states.measure();
+    broker.context.metrics.shares.sessions.set(i64::try_from(broker.coordinators.shares.sessions().len()).unwrap_or(i64::MAX));
     measure_replicas(broker);
-    metrics.metadata_offset.set(broker.quorum.borrowed_image().provenance().offset.0);
+    metrics.metadata_offset.set(broker.context.quorum.borrowed_image().provenance().offset.0);
     set(&metrics.request_memory, broker.request_memory.used());
     set(&metrics.requests_waiting, broker.request_memory.waiting());
 }
 
 /// Counts leaders and replicas: those of this node, and where the active controller is those of the cluster.
 fn measure_replicas(broker: &Broker) {
-    let (replicas, image) = (&broker.metrics.replicas, broker.image());
-    let is_active = broker.controller.is_here();
+    let (replicas, image) = (&broker.context.metrics.replicas, broker.context.image());
+    let is_active = broker.context.controller.is_here();
     let (mut led, mut lacking, mut short, mut offline, mut lag) = (0, 0, 0, 0, 0);
     for topic in image.topics().iter() {
         for (index, partition) in topic.partitions_from(0) {
             offline += usize::from(is_active && partition.leader == NodeId::NONE);
-            if partition.leader != broker.node_id {
+            if partition.leader != broker.context.node_id {
                 continue;
             }
             led += 1;
             lacking += usize::from(partition.isr.len() < partition.replicas.len());
-            if let Some(partition) = broker.partitions.get(topic.id(), index).filter(|_| partition.replicas.len() > 1) {
+            if let Some(partition) = broker.manager.partitions.get(topic.id(), index).filter(|_| partition.replicas.len() > 1) {
                 let (is_short, behind) = partition.lag();
                 short += usize::from(is_short);
                 lag = lag.max(behind);
@@ -89,13 +89,13 @@ fn measure_replicas(broker: &Broker) {
 
 /// The node, and where the active controller is the cluster.
 fn of_node(broker: &Broker, image: &MetadataImage, out: &mut Exposition) {
-    let (metrics, replicas) = (&broker.metrics, &broker.metrics.replicas);
+    let (metrics, replicas) = (&broker.context.metrics, &broker.context.metrics.replicas);
     let is_active = replicas.active_controller.get() == 1;
     let brokers = image.brokers().filter(|broker| !broker.is_fenced()).count();
     out.write("kafka_brokers", is_active.then_some(([], brokers)));
-    let own = image.broker(broker.node_id).and_then(|own| own.endpoint(&broker.inter_broker_listener));
+    let own = image.broker(broker.context.node_id).and_then(|own| own.endpoint(&broker.context.inter_broker_listener));
     let address = own.map(|(host, port)| format!("{host}:{port}"));
-    out.write("kafka_broker_info", address.iter().map(|address| ([address as _, &broker.node_id as _], 1)));
+    out.write("kafka_broker_info", address.iter().map(|address| ([address as _, &broker.context.node_id as _], 1)));
     for (name, gauge) in [
         ("kafka_controller_kafkacontroller_activecontrollercount", &replicas.active_controller),
         ("kafka_controller_kafkacontroller_offlinepartitionscount", &replicas.offline_partitions),
@@ -112,9 +112,9 @@ fn of_node(broker: &Broker, image: &MetadataImage, out: &mut Exposition) {
 /// Counts of the records that clients write and read, of all topics and by topic. The sum counts topics that are
 /// deleted by now, too, where there is a count of all.
 fn of_traffic(broker: &Broker, image: &MetadataImage, out: &mut Exposition) {
-    let topics = image.topics().iter().filter_map(|topic| Some((topic.name(), broker.partitions.traffic(topic.id())?)));
+    let topics = image.topics().iter().filter_map(|topic| Some((topic.name(), broker.manager.partitions.traffic(topic.id())?)));
     let topics: Vec<(&Arc<str>, Arc<TopicTraffic>)> = topics.collect();
-    let (metrics, produces, fetches) = (&broker.metrics, 0, 1);
+    let (metrics, produces, fetches) = (&broker.context.metrics, 0, 1);
     type Count = fn(&TopicTraffic) -> &Counter;
     let rows: [(&str, u64, Count); 5] = [
         ("bytesin", metrics.produced_bytes.get(), |traffic| &traffic.produced_bytes),
@@ -150,9 +150,9 @@ struct Led<'i> {
 fn led<'i>(broker: &Broker, image: &'i MetadataImage) -> Vec<Led<'i>> {
     let mut led = Vec::new();
     for topic in image.topics().iter() {
-        for (index, registration) in topic.partitions_from(0).filter(|(_, one)| one.leader == broker.node_id) {
+        for (index, registration) in topic.partitions_from(0).filter(|(_, one)| one.leader == broker.context.node_id) {
             // A partition whose log cannot be opened gets another leader soon.
-            let Some(partition) = broker.partitions.get(topic.id(), index) else { continue };
+            let Some(partition) = broker.manager.partitions.get(topic.id(), index) else { continue };
             let view = partition.view(topic.id());
             led.push(Led {
                 topic: topic.name(),

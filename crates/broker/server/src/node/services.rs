@@ -1,8 +1,9 @@
 //! What a node offers to the services in its child processes: its listeners, its ACLs, its users and its audit log.
 
-use crate::authentication::{dynamic_configs, scram_credential};
-use crate::broker::Broker;
-use crate::request::audit::Decision;
+use apis::authentication::dynamic_configs;
+use apis::authentication::scram_credential;
+use apis::Broker;
+use apis::request::audit::Decision;
 use auth::{ScramCredential, ScramHash};
 use authorizer::Action;
 use config::NodeConfig;
@@ -20,8 +21,8 @@ impl ServiceHost {
     /// Returns the node's configuration, with the TLS and SASL settings that were changed at run time.
     #[must_use]
     pub fn config(&self) -> Arc<NodeConfig> {
-        let config = &self.broker.config;
-        let dynamic = dynamic_configs(config, &self.broker.image());
+        let config = &self.broker.context.config;
+        let dynamic = dynamic_configs(config, &self.broker.context.image());
         let pairs = dynamic.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         // The node itself logs invalid settings, and keeps the old ones too.
         let changed = (!dynamic.is_empty()).then(|| config.with_dynamic(pairs).ok()).flatten();
@@ -33,7 +34,7 @@ impl ServiceHost {
     #[must_use]
     pub fn address_of(&self, listener: &str) -> String {
         let found = self.bound.iter().find(|(name, _)| name == listener).or(self.bound.first());
-        let advertised = self.broker.config.listener(listener).map(|listener| listener.advertised.host.as_str());
+        let advertised = self.broker.context.config.listener(listener).map(|listener| listener.advertised.host.as_str());
         let host = advertised.filter(|host| !host.is_empty()).unwrap_or("localhost");
         format!("{host}:{}", found.map_or(0, |(_, address)| address.port()))
     }
@@ -56,6 +57,6 @@ impl ServiceHost {
     /// Returns a user's SCRAM credential.
     #[must_use]
     pub fn scram_credential(&self, hash: ScramHash, user: &str) -> Option<ScramCredential> {
-        scram_credential(&self.broker.quorum.borrowed_image(), hash, user)
+        scram_credential(&self.broker.context.quorum.borrowed_image(), hash, user)
     }
 }

@@ -2,7 +2,7 @@
 //! threads.
 
 use super::Node;
-use crate::broker::Broker;
+use apis::Broker;
 use log_dirs::LogDirHandle;
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -23,7 +23,7 @@ impl Node {
         );
         lines.push(requests(broker));
         lines.push(partitions(broker));
-        lines.extend(broker.log_dirs.iter().enumerate().map(|(at, handle)| log_dir(broker, at, handle)));
+        lines.extend(broker.manager.log_dirs.iter().enumerate().map(|(at, handle)| log_dir(broker, at, handle)));
         lines.push(groups(broker));
         lines.push(transactions(broker));
         lines.push(threads(Path::new(THREADS)));
@@ -32,33 +32,33 @@ impl Node {
 }
 
 fn of_node(broker: &Broker) -> String {
-    let health = match (broker.unhealthy(), broker.is_ready()) {
+    let health = match (broker.manager.unhealthy(), broker.context.is_ready()) {
         (Some(why), _) => why,
         (None, true) => "ready".to_owned(),
         (None, false) => "not ready".to_owned(),
     };
-    let (epoch, metadata) = (broker.epoch.load(Ordering::Acquire), broker.image().provenance().offset);
+    let (epoch, metadata) = (broker.context.epoch.load(Ordering::Acquire), broker.context.image().provenance().offset);
     format!(
         "node {} of cluster {}: {health}, epoch {epoch}, metadata up to offset {metadata}",
-        broker.node_id, broker.cluster_id
+        broker.context.node_id, broker.context.cluster_id
     )
 }
 
 fn requests(broker: &Broker) -> String {
-    let (memory, limit) = (&broker.request_memory, broker.config.request_memory_bytes);
+    let (memory, limit) = (&broker.request_memory, broker.context.config.request_memory_bytes);
     format!(
         "connections: {}; memory of requests that arrive: {} of {limit} bytes, {} wait for some",
-        broker.metrics.connections.get(),
+        broker.context.metrics.connections.get(),
         memory.used(),
         memory.waiting(),
     )
 }
 
 fn partitions(broker: &Broker) -> String {
-    let all = broker.partitions.views();
+    let all = broker.manager.partitions.views();
     let offline = all.iter().filter(|view| view.is_offline).count();
     let uncommitted = all.iter().filter(|view| view.high_watermark < view.log_end).count();
-    let topics = broker.image().topics().names().count();
+    let topics = broker.context.image().topics().names().count();
     format!(
         "partitions: {}, of {topics} topics; offline: {offline}; with records that are not committed yet: {uncommitted}",
         all.len()
@@ -71,7 +71,7 @@ fn log_dir(broker: &Broker, at: usize, handle: &LogDirHandle) -> String {
         (false, true) => "full: producers are refused",
         (false, false) => "online",
     };
-    let partitions = broker.partitions.in_dir(at);
+    let partitions = broker.manager.partitions.in_dir(at);
     let bytes: u64 = partitions.iter().map(|partition| partition.size_bytes()).sum();
     format!("log dir {}: {state}, {} partitions with {bytes} bytes", handle.dir.path().display(), partitions.len())
 }
@@ -83,11 +83,11 @@ fn states(all: &BTreeMap<&'static str, u64>) -> String {
 }
 
 fn transactions(broker: &Broker) -> String {
-    format!("transactional ids: {}", states(&broker.transactions.census()))
+    format!("transactional ids: {}", states(&broker.coordinators.transactions.census()))
 }
 
 fn groups(broker: &Broker) -> String {
-    let census = broker.groups.census();
+    let census = broker.coordinators.groups.census();
     let (classic, consumer, streams) = (states(&census.classic), states(&census.consumer), states(&census.streams));
     format!("groups: classic {classic}; consumer {consumer}; streams {streams}; committed offsets {}", census.offsets)
 }

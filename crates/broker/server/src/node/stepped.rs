@@ -4,22 +4,36 @@
 //! Each method is what one thread of a node does in one turn. Nothing here knows of a simulation, and nothing decides:
 //! the order of the turns is the caller's. Timeouts are tokio's, so futures have to be polled within a runtime.
 
-use super::build::{Addresses, Built, build, sync_round};
-use super::{StartError, close, failed, fence, has_successor, stage};
-use crate::api::service::NodeService;
-use crate::broker::Broker;
-use crate::coordinators::{self, GroupCoordinator, Hosted, TransactionCoordinator};
-use crate::node::background::{Background, remove_due};
-use crate::node::cleaner;
+use super::build::Addresses;
+use super::build::Built;
+use super::build::build;
+use partition::flush::sync_round;
+use super::StartError;
+use super::close;
+use super::failed;
+use super::fence;
+use super::has_successor;
+use node_context::stage;
+use apis::api::service::NodeService;
+use apis::Broker;
+use coordinator_runtime::coordinators;
+use coordinator_runtime::coordinators::GroupCoordinator;
+use coordinator_runtime::coordinators::Hosted;
+use coordinator_runtime::coordinators::TransactionCoordinator;
+use crate::node::background::Background;
+use crate::node::background::remove_due;
+use partition::cleaner;
 use crate::node::environment::Environment;
-use crate::node::flush;
+use partition::flush;
 use crate::node::heartbeat::Heartbeat;
 use crate::node::lifecycle::Registration;
 use crate::node::pending_listeners::PendingListeners;
-use crate::partitions::partition::PartitionView;
-use crate::replicas::{Replicas, Syncs};
-use crate::request::session::Session;
-use crate::tiers::{self, OwnCluster};
+use partition::partition::PartitionView;
+use replica_fetcher::Replicas;
+use replica_fetcher::Syncs;
+use apis::request::session::Session;
+use remote_log_runtime as tiers;
+use remote_log_runtime::OwnCluster;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
 use log_dirs::RecoveryProgress;
@@ -89,19 +103,20 @@ impl SteppedNode {
         let Built { broker, addresses, registration, is_cluster, .. } = build(config, environment, &progress)?;
         let tasks = Tasks::new();
         if is_cluster {
-            broker.quorum.begin()?;
+            broker.context.quorum.begin()?;
         } else {
-            broker.ready.store(true, Ordering::Release);
+            broker.context.ready.store(true, Ordering::Release);
         }
-        if is_cluster || !broker.controllers.is_empty() {
-            tasks.set.borrow().spawn_local(Replicas::run(Arc::clone(&broker), Syncs::ByCommitters));
+        if is_cluster || !broker.context.controllers.is_empty() {
+            let (replicas, manager) = (Arc::clone(&broker.replicas), Arc::clone(&broker.manager));
+            tasks.set.borrow().spawn_local(replicas.run(manager, broker.tiers.clone(), Syncs::ByCommitters));
         }
         if let Some((tiers, outside)) = broker.tiers.clone().zip(environment.tiers.as_ref()) {
             tiers.serve_reads();
             let for_clients = addresses.iter().find(|(listener, _)| !listener.is_controller);
             let bootstrap = for_clients.map(|(_, address)| address.to_string()).unwrap_or_default();
             let cluster = OwnCluster { bootstrap, security: None, peers: Some(Arc::clone(&outside.peers)) };
-            tasks.set.borrow().spawn_local(tiers::run(Arc::clone(&broker), tiers, cluster));
+            tasks.set.borrow().spawn_local(tiers::run(Arc::clone(&broker.manager), tiers, cluster));
         }
         Ok(SteppedNode {
             addresses,
@@ -110,7 +125,7 @@ impl SteppedNode {
             tasks,
             heartbeat: Heartbeat::new(Arc::clone(&broker), registration, PendingListeners::default()),
             background: Background::new(Arc::clone(&broker)),
-            rounds: broker.log_dirs.iter().map(|_| None).collect(),
+            rounds: broker.manager.log_dirs.iter().map(|_| None).collect(),
             connections: 0,
             broker,
         })
@@ -149,7 +164,7 @@ impl SteppedNode {
 
     /// Takes a turn of the metadata quorum, of which other nodes may be voters.
     pub fn take_quorum_turn(&mut self) {
-        let _next: Option<Monotonic> = self.broker.quorum.turn();
+        let _next: Option<Monotonic> = self.broker.context.quorum.turn();
     }
 
     /// Goes on with the copying of replicas, and with whatever else waits beside the connections; false when nothing of
@@ -166,20 +181,20 @@ impl SteppedNode {
     /// The state of the metadata quorum, as this node knows it.
     #[must_use]
     pub fn quorum(&self) -> raft_runtime::Status {
-        self.broker.quorum.status()
+        self.broker.context.quorum.status()
     }
 
     /// The newest metadata that this node has published.
     #[must_use]
     pub fn metadata(&self) -> Arc<MetadataImage> {
-        self.broker.image()
+        self.broker.context.image()
     }
 
     /// The partition that the coordinator of a group or, if `is_transactional`, of a transactional id has its log in,
     /// by the metadata that this node has published.
     #[must_use]
     pub fn coordinated_in(&self, is_transactional: bool, key: &str) -> Option<(Uuid, i32)> {
-        let image = self.broker.image();
+        let image = self.broker.context.image();
         let (topic, shard) = match is_transactional {
             true => (txn_coordinator::Transactions::TOPIC, TransactionCoordinator::shard_of(&image, key)),
             false => (group_coordinator::Groups::TOPIC, GroupCoordinator::shard_of(&image, key)),
@@ -190,13 +205,13 @@ impl SteppedNode {
     /// Whether the controller lets it serve clients.
     #[must_use]
     pub fn is_ready(&self) -> bool {
-        self.broker.is_ready()
+        self.broker.context.is_ready()
     }
 
     /// Whether its published metadata name this start of the node, in each of its roles.
     #[must_use]
     pub fn is_registered(&self) -> bool {
-        let (image, node) = (self.broker.image(), self.broker.node_id);
+        let (image, node) = (self.broker.context.image(), self.broker.context.node_id);
         let Registration { broker, controller } = &self.registration;
         image.broker(node).map(|known| known.record.incarnation_id) == broker.as_ref().map(|own| own.incarnation_id)
             && image.controller(node).map(|known| known.incarnation_id)
@@ -206,20 +221,20 @@ impl SteppedNode {
     /// Asks the controller to give this node's partitions to others: how one of several nodes begins to stop. It serves
     /// until [`SteppedNode::may_stop`].
     pub fn leave(&mut self) {
-        let stage = &self.broker.stage;
+        let stage = &self.broker.context.stage;
         let _not_serving = stage.compare_exchange(stage::SERVING, stage::LEAVING, Ordering::AcqRel, Ordering::Acquire);
     }
 
     /// Whether others lead what this node has led.
     #[must_use]
     pub fn may_stop(&self) -> bool {
-        !self.broker.config.roles.broker || self.broker.stage.load(Ordering::Acquire) != stage::LEAVING
+        !self.broker.context.config.roles.broker || self.broker.context.stage.load(Ordering::Acquire) != stage::LEAVING
     }
 
     /// Leaves the lead of the quorum to another voter, if this node has it and there is one.
     pub fn resign(&mut self) {
         if has_successor(&self.broker) {
-            self.broker.quorum.resign();
+            self.broker.context.quorum.resign();
         }
     }
 
@@ -233,7 +248,7 @@ impl SteppedNode {
     /// it was begun before if it is not finished.
     pub fn begin_commit(&mut self, dir: usize) -> bool {
         if self.rounds[dir].is_none() {
-            self.rounds[dir] = self.broker.log_dirs[dir].committer.begin();
+            self.rounds[dir] = self.broker.manager.log_dirs[dir].committer.begin();
         }
         self.rounds[dir].is_some()
     }
@@ -242,15 +257,15 @@ impl SteppedNode {
     pub fn sync_commit(&mut self, dir: usize) {
         if let Some(round) = &mut self.rounds[dir] {
             let broker = &self.broker;
-            let handle = &broker.log_dirs[dir];
-            round.sync(&|tickets: &[SyncTicket]| sync_round(handle, &broker.metrics, broker.clock.as_ref(), tickets));
+            let handle = &broker.manager.log_dirs[dir];
+            round.sync(&|tickets: &[SyncTicket]| sync_round(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets));
         }
     }
 
     /// The last third: tells the members.
     pub fn finish_commit(&mut self, dir: usize) {
         if let Some(round) = self.rounds[dir].take() {
-            let handle = &self.broker.log_dirs[dir];
+            let handle = &self.broker.manager.log_dirs[dir];
             handle.committer.finish(round, &|error| handle.set_offline(error));
         }
     }
@@ -258,34 +273,34 @@ impl SteppedNode {
     /// Publishes the metadata that is committed, upon which its replies are released; false when nothing was left to
     /// publish.
     pub fn publish(&mut self) -> bool {
-        self.broker.quorum.publish()
+        self.broker.context.quorum.publish()
     }
 
     /// Runs one tick of the heartbeat thread, housekeeping, the removal of deleted files and the flushers.
     pub fn housekeep(&mut self) {
-        self.heartbeat.tick(self.broker.clock.monotonic());
-        self.background.tick(self.broker.clock.monotonic(), self.broker.clock.wall());
+        self.heartbeat.tick(self.broker.context.clock.monotonic());
+        self.background.tick(self.broker.context.clock.monotonic(), self.broker.context.clock.wall());
         remove_due(&self.broker, &|| true);
         self.broker
-            .log_dirs
+            .manager.log_dirs
             .iter()
             .enumerate()
-            .for_each(|(at, handle)| handle.flusher.step(|wanted| flush::carry_out(&self.broker, at, wanted)));
+            .for_each(|(at, handle)| handle.flusher.step(|wanted| flush::carry_out(&self.broker.manager, at, wanted)));
     }
 
     /// Compacts one log of a log dir; false when none needs it.
     pub fn clean(&mut self, dir: usize) -> bool {
-        cleaner::clean_one(&self.broker, dir, cleaner::Thread { pause: &|_| true, in_spare_time: &|_| () })
+        cleaner::clean_one(&self.broker.manager, dir, cleaner::Thread { pause: &|_| true, in_spare_time: &|_| () })
     }
 
     /// Goes on with one of the moves of replicas between log dirs; false when there is none.
     pub fn move_replicas(&mut self) -> bool {
-        self.broker.partitions.go_on_moving(&self.broker)
+        self.broker.manager.partitions.go_on_moving(&self.broker.manager)
     }
 
     /// One turn of the coordinators; says when the next one is due.
     pub fn coordinate(&mut self) -> Option<Monotonic> {
-        coordinators::drive(&self.broker)
+        self.broker.coordinators.drive()
     }
 
     /// Renders the `/metrics` page.
@@ -298,13 +313,13 @@ impl SteppedNode {
     #[must_use]
     pub fn sample_lag(&self) -> tokio::sync::oneshot::Sender<()> {
         let (stop, stopped) = tokio::sync::oneshot::channel();
-        self.tasks.set.borrow().spawn_local(crate::lag::run(Arc::clone(&self.broker), stopped));
+        self.tasks.set.borrow().spawn_local(coordinator_runtime::lag::run(Arc::clone(&self.broker.coordinators), stopped));
         stop
     }
 
     /// Reads one range that a connection waits for; false when none does.
     pub fn read_cold(&mut self) -> bool {
-        self.broker.cold_reads.read_one()
+        self.broker.manager.cold_reads.read_one()
     }
 
     /// The copies in tiered storage that this node knows of.
@@ -322,21 +337,21 @@ impl SteppedNode {
     /// Why the node has halted, if so. Tokio catches the panic of a task, so the caller would not see it otherwise.
     #[must_use]
     pub fn halted(&self) -> Option<String> {
-        self.broker.halt.reason()
+        self.broker.context.halt.reason()
     }
 
     /// Its partitions, in order of topic id and index.
     #[must_use]
     pub fn partitions(&self) -> Vec<PartitionView> {
-        self.broker.partitions.views()
+        self.broker.manager.partitions.views()
     }
 
     /// Lets members that wait for a rebalance go: the first thing that a node does to stop.
     pub fn prepare_stop(&mut self) {
-        self.broker.ready.store(false, Ordering::Release);
-        self.broker.groups.shut_down();
-        self.broker.transactions.shut_down();
-        self.broker.share_states.shut_down();
+        self.broker.context.ready.store(false, Ordering::Release);
+        self.broker.coordinators.groups.shut_down();
+        self.broker.coordinators.transactions.shut_down();
+        self.broker.coordinators.share_states.shut_down();
     }
 
     /// Stops the node cleanly. No connection may be left.
@@ -344,10 +359,10 @@ impl SteppedNode {
     /// # Errors
     /// The first disk error; the next start then recovers.
     pub fn stop(mut self) -> Result<(), StartError> {
-        if self.broker.quorum.is_alone() && self.broker.quorum.is_active() {
+        if self.broker.context.quorum.is_alone() && self.broker.context.quorum.is_active() {
             fence(&self.broker)?;
         }
-        self.broker.log_dirs.iter().for_each(|handle| handle.committer.close());
+        self.broker.manager.log_dirs.iter().for_each(|handle| handle.committer.close());
         for dir in 0..self.rounds.len() {
             while self.begin_commit(dir) {
                 self.sync_commit(dir);
@@ -362,7 +377,7 @@ impl SteppedNode {
 impl Drop for SteppedNode {
     /// Leaves the node as after a crash.
     fn drop(&mut self) {
-        self.broker.log_dirs.iter().for_each(LogDirHandle::abandon);
+        self.broker.manager.log_dirs.iter().for_each(LogDirHandle::abandon);
     }
 }
 

@@ -1,17 +1,26 @@
 //! The threads of a node: what each runs, and what ends it. `node.rs` starts and joins them in order.
 
-use super::background::{Background, remove_due};
-use super::build::sync_round;
+use super::background::Background;
+use super::background::remove_due;
+use partition::flush::sync_round;
 use super::heartbeat::Heartbeat;
-use super::lifecycle::{Registration, stage};
+use super::lifecycle::Registration;
+use node_context::stage;
 use super::on_demand::OnDemand;
 use super::pending_listeners::PendingListeners;
-use super::{Node, StartError, cleaner, flush, priority};
-use crate::api::service::NodeService;
-use crate::broker::Broker;
-use crate::coordinators::Hosted;
-use crate::replicas::{Replicas, Syncs};
-use crate::{coordinators, lag, tiers};
+use super::Node;
+use super::StartError;
+use partition::cleaner;
+use partition::flush;
+use super::priority;
+use apis::api::service::NodeService;
+use apis::Broker;
+use coordinator_runtime::coordinators::Hosted;
+use replica_fetcher::Replicas;
+use replica_fetcher::Syncs;
+use coordinator_runtime::coordinators;
+use coordinator_runtime::lag;
+use remote_log_runtime as tiers;
 use group_coordinator::Groups;
 use network::{ConnectionLoop, Shutdown, ShutdownTrigger};
 use partition_log::SyncTicket;
@@ -39,7 +48,7 @@ impl Node {
     /// Controller listeners get a loop of their own: the loops for clients write to the data disks, and heartbeats and
     /// votes must not wait for that.
     pub(super) fn serve(&mut self, sockets: Vec<network::Listener>) -> Result<PendingListeners, StartError> {
-        let config = Arc::clone(&self.broker.config);
+        let config = Arc::clone(&self.broker.context.config);
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let client_loops = if config.threads == 0 { cores } else { config.threads };
         let (trigger, shutdown) = ShutdownTrigger::new();
@@ -48,7 +57,7 @@ impl Node {
         let (for_controllers, for_clients) = sockets.partition(|(listener, _)| listener.is_controller);
         self.start_loops(CONTROLLER_LOOP, 1, for_controllers, &shutdown)?.accept()?;
         let mut listeners = self.start_loops("loop", client_loops, for_clients, &shutdown)?;
-        if self.broker.has_begun() {
+        if self.broker.context.has_begun() {
             listeners.accept()?;
         }
         Ok(listeners)
@@ -105,29 +114,29 @@ impl Node {
 
     /// Starts a committer and a flusher for each log dir.
     pub(super) fn start_committers(&mut self) -> std::io::Result<()> {
-        for at in 0..self.broker.log_dirs.len() {
+        for at in 0..self.broker.manager.log_dirs.len() {
             self.committers.push(self.spawn_vital(format!("committer-{at}"), move |broker| {
-                let handle = &broker.log_dirs[at];
-                let sync = |tickets: &[SyncTicket]| sync_round(handle, &broker.metrics, broker.clock.as_ref(), tickets);
+                let handle = &broker.manager.log_dirs[at];
+                let sync = |tickets: &[SyncTicket]| sync_round(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets);
                 handle.committer.run(&sync, &|error| handle.set_offline(error));
             })?);
             self.flushers.push(self.spawn_vital(format!("flusher-{at}"), move |broker| {
-                broker.log_dirs[at].flusher.run(|wanted| flush::carry_out(broker, at, wanted));
+                broker.manager.log_dirs[at].flusher.run(|wanted| flush::carry_out(&broker.manager, at, wanted));
             })?);
         }
         Ok(())
     }
 
     pub(super) fn start_publisher(&mut self) -> std::io::Result<()> {
-        self.publisher = Some(self.spawn_vital("metadata".into(), |broker| broker.quorum.run_publisher())?);
+        self.publisher = Some(self.spawn_vital("metadata".into(), |broker| broker.context.quorum.run_publisher())?);
         Ok(())
     }
 
     pub(super) fn start_quorum(&mut self, is_cluster: bool) -> Result<(), StartError> {
         if is_cluster {
-            self.broker.quorum.begin()?;
+            self.broker.context.quorum.begin()?;
         }
-        let thread = self.spawn_vital("quorum".into(), |broker| broker.quorum.run_turns());
+        let thread = self.spawn_vital("quorum".into(), |broker| broker.context.quorum.run_turns());
         self.cluster.push(thread.map_err(StartError::Threads)?);
         Ok(())
     }
@@ -140,7 +149,7 @@ impl Node {
             let tasks = tokio::task::LocalSet::new();
             tasks.block_on(&runtime, async move {
                 tokio::select! {
-                    () = Replicas::run(broker, Syncs::MayBlock) => {}
+                    () = Arc::clone(&broker.replicas).run(Arc::clone(&broker.manager), broker.tiers.clone(), Syncs::MayBlock) => {}
                     _ = ended => {}
                 }
             });
@@ -157,7 +166,7 @@ impl Node {
         let (bootstrap, security) = self.for_own_clients()?;
         let (broker, cluster) = (Arc::clone(&self.broker), tiers::OwnCluster { bootstrap, security, peers: None });
         let copying = Arc::clone(&tiers);
-        self.start_tier_thread("tier-copies", async move || tiers::run(broker, copying, cluster).await)?;
+        self.start_tier_thread("tier-copies", async move || tiers::run(Arc::clone(&broker.manager), copying, cluster).await)?;
         self.start_tier_thread("tier-reads", async move || {
             tiers.serve_reads();
             std::future::pending().await
@@ -167,7 +176,7 @@ impl Node {
     /// The sampler of the lag of groups, for when there may be groups. It ends by itself once it is told to, for it has
     /// to write then.
     pub(super) fn prepare_lag(&mut self) {
-        let config = &self.broker.config;
+        let config = &self.broker.context.config;
         if !config.roles.broker || config.value("thalweg.group.lag.history") != Some("true") {
             return;
         }
@@ -176,11 +185,11 @@ impl Node {
         let body = move || {
             priority::give_way();
             match tokio::runtime::Builder::new_current_thread().enable_all().build() {
-                Ok(runtime) => runtime.block_on(lag::run(broker, ended)),
-                Err(error) => broker.halt.set(format!("the sampler of the lag of groups cannot be started: {error}")),
+                Ok(runtime) => runtime.block_on(lag::run(Arc::clone(&broker.coordinators), ended)),
+                Err(error) => broker.context.halt.set(format!("the sampler of the lag of groups cannot be started: {error}")),
             }
         };
-        let has_groups = |broker: &Broker| broker.quorum.borrowed_image().topics().by_name(Groups::TOPIC).is_some();
+        let has_groups = |broker: &Broker| broker.context.quorum.borrowed_image().topics().by_name(Groups::TOPIC).is_some();
         self.lag = Some((end, Arc::new(OnDemand::new("lag".into(), has_groups, body))));
     }
 
@@ -212,10 +221,10 @@ impl Node {
         let broker = Arc::clone(&self.broker);
         let prepared: Vec<_> = self.chores.iter().chain(self.lag.iter().map(|(_, lag)| lag)).cloned().collect();
         let body = self.each_tick(move |_| {
-            let _vital = broker.halt.on_panic("housekeeping");
-            background.tick(broker.clock.monotonic(), broker.clock.wall());
+            let _vital = broker.context.halt.on_panic("housekeeping");
+            background.tick(broker.context.clock.monotonic(), broker.context.clock.wall());
             prepared.iter().for_each(|thread| thread.look(&broker));
-            if broker.is_ready() { TICK } else { SHORT_TICK }
+            if broker.context.is_ready() { TICK } else { SHORT_TICK }
         });
         self.housekeeping.push(std::thread::Builder::new().name("housekeeping".into()).spawn(body)?);
         self.start_mover()
@@ -230,10 +239,10 @@ impl Node {
         let broker = Arc::clone(&self.broker);
         let mut heartbeat = Heartbeat::new(Arc::clone(&broker), registration, listeners);
         let body = self.each_tick(move |_| {
-            let _vital = broker.halt.on_panic("the heartbeat thread");
+            let _vital = broker.context.halt.on_panic("the heartbeat thread");
             telemetry::defer_logs_of_this_thread();
-            heartbeat.tick(broker.clock.monotonic());
-            if broker.stage.load(Ordering::Acquire) == stage::SERVING { TICK } else { SHORT_TICK }
+            heartbeat.tick(broker.context.clock.monotonic());
+            if broker.context.stage.load(Ordering::Acquire) == stage::SERVING { TICK } else { SHORT_TICK }
         });
         self.housekeeping.push(std::thread::Builder::new().name("heartbeat".into()).spawn(body)?);
         Ok(())
@@ -244,24 +253,24 @@ impl Node {
     pub(super) fn prepare_chores(&mut self) {
         let broker = Arc::clone(&self.broker);
         let body = self.each_tick(move |goes_on| {
-            let _vital = broker.halt.on_panic("the removal of deleted files");
+            let _vital = broker.context.halt.on_panic("the removal of deleted files");
             remove_due(&broker, goes_on);
             TICK
         });
-        let has_deleted = |broker: &Broker| broker.log_dirs.iter().any(|handle| !handle.deletions.is_empty());
+        let has_deleted = |broker: &Broker| broker.manager.log_dirs.iter().any(|handle| !handle.deletions.is_empty());
         self.chores.push(Arc::new(OnDemand::new("deletions".into(), has_deleted, body)));
-        (0..self.broker.log_dirs.len()).for_each(|at| self.prepare_cleaner(at));
+        (0..self.broker.manager.log_dirs.len()).for_each(|at| self.prepare_cleaner(at));
     }
 
     /// Moves replicas between log dirs, where there are several.
     fn start_mover(&mut self) -> std::io::Result<()> {
-        if self.broker.config.log_dirs.len() < 2 {
+        if self.broker.context.config.log_dirs.len() < 2 {
             return Ok(());
         }
         let broker = Arc::clone(&self.broker);
-        let body = self.each_tick(move |_| match broker.partitions.go_on_moving(&broker) {
+        let body = self.each_tick(move |_| match broker.manager.partitions.go_on_moving(&broker.manager) {
             true => Duration::ZERO,
-            false => crate::partitions::REST,
+            false => partition::REST,
         });
         self.housekeeping.push(std::thread::Builder::new().name("log-dir-moves".into()).spawn(body)?);
         Ok(())
@@ -270,7 +279,7 @@ impl Node {
     /// A cleaner for each log dir, so that no disk waits for another.
     fn prepare_cleaner(&mut self, at: usize) {
         let (broker, stop) = (Arc::clone(&self.broker), Arc::clone(&self.stop));
-        let backoff = Duration::from_millis(u64::try_from(broker.config.number("log.cleaner.backoff.ms")).unwrap_or(0));
+        let backoff = Duration::from_millis(u64::try_from(broker.context.config.number("log.cleaner.backoff.ms")).unwrap_or(0));
         let mut is_new = true;
         let body = self.each_tick(move |_| {
             if std::mem::take(&mut is_new) {
@@ -284,17 +293,17 @@ impl Node {
                 !*is_stopping
             };
             let thread = cleaner::Thread { pause: &pause, in_spare_time: &priority::in_spare_time };
-            if cleaner::clean_one(&broker, at, thread) { Duration::ZERO } else { backoff }
+            if cleaner::clean_one(&broker.manager, at, thread) { Duration::ZERO } else { backoff }
         });
         // It looks for work no more often than a cleaner that runs and finds none.
-        let mut next_look = self.broker.clock.monotonic();
+        let mut next_look = self.broker.context.clock.monotonic();
         let has_compacted = move |broker: &Broker| {
-            let now = broker.clock.monotonic();
+            let now = broker.context.clock.monotonic();
             let is_due = now >= next_look;
             if is_due {
                 next_look = now.plus(backoff);
             }
-            is_due && broker.partitions.may_be_compacted()
+            is_due && broker.manager.partitions.may_be_compacted()
         };
         self.chores.push(Arc::new(OnDemand::new(format!("cleaner-{at}"), has_compacted, body)));
     }
@@ -321,13 +330,13 @@ impl Node {
 
     pub(super) fn start_cold_readers(&mut self) -> std::io::Result<()> {
         for at in 0..COLD_READERS {
-            self.cold_readers.push(self.spawn_vital(format!("cold-reads-{at}"), |broker| broker.cold_reads.run())?);
+            self.cold_readers.push(self.spawn_vital(format!("cold-reads-{at}"), |broker| broker.manager.cold_reads.run())?);
         }
         Ok(())
     }
 
     pub(super) fn start_coordinators(&mut self) -> std::io::Result<()> {
-        let body = |broker: &Arc<Broker>| broker.driver.run(broker.clock.as_ref(), || coordinators::drive(broker));
+        let body = |broker: &Arc<Broker>| broker.coordinators.driver.run(broker.context.clock.as_ref(), || broker.coordinators.drive());
         self.coordinators = Some(self.spawn_vital("coordinators".into(), body)?);
         Ok(())
     }
@@ -340,7 +349,7 @@ impl Node {
     ) -> std::io::Result<JoinHandle<()>> {
         let (broker, part) = (Arc::clone(&self.broker), format!("thread {name}"));
         std::thread::Builder::new().name(name).spawn(move || {
-            let _vital = broker.halt.on_panic(&part);
+            let _vital = broker.context.halt.on_panic(&part);
             body(&broker);
         })
     }
@@ -355,7 +364,7 @@ fn run_loop(
 ) {
     let runtime = match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => runtime,
-        Err(error) => return broker.halt.set(format!("an event loop cannot be made: {error}")),
+        Err(error) => return broker.context.halt.set(format!("an event loop cannot be made: {error}")),
     };
     let tasks = tokio::task::LocalSet::new();
     let service = Rc::new(NodeService::new(Arc::clone(broker)));
@@ -373,7 +382,7 @@ fn run_loop(
     tasks.block_on(&runtime, async {
         for task in all {
             if let Err(error) = task.await {
-                broker.halt.set(format!("an event loop no longer serves one of the listeners: {error}"));
+                broker.context.halt.set(format!("an event loop no longer serves one of the listeners: {error}"));
             }
         }
     });

@@ -3,7 +3,7 @@
 //!
 //! A false alarm costs a change of leaders and nothing else: the broker's next heartbeat lets it serve again.
 
-use crate::broker::Broker;
+use apis::Broker;
 use metadata::BrokerRegistration;
 use network::{Address, Watch};
 use std::collections::BTreeMap;
@@ -61,15 +61,15 @@ pub(super) struct Watches(Option<BTreeMap<NodeId, Watched>>);
 impl Watches {
     /// Watches the brokers that serve now, where the controller is active.
     pub(super) fn look(&mut self, broker: &Arc<Broker>) {
-        if !broker.quorum.is_active() {
+        if !broker.context.quorum.is_active() {
             self.0 = None;
             return;
         }
-        let image = broker.image();
+        let image = broker.context.image();
         let is_first = self.0.is_none();
         let all = self.0.get_or_insert_default();
         all.retain(|node, watched| image.broker(*node).is_some_and(|other| other.epoch() == watched.epoch));
-        for other in image.brokers().filter(|other| other.node() != broker.node_id) {
+        for other in image.brokers().filter(|other| other.node() != broker.context.node_id) {
             let watched = all.entry(other.node()).or_insert_with(|| {
                 // A broker that served before this controller took over may have died with the last one.
                 let has_served = is_first && !other.is_fenced();
@@ -88,8 +88,8 @@ impl Watches {
 
 /// Where `other` listens for brokers. A controller that is no broker knows that only from its configuration.
 fn among_brokers<'r>(broker: &Broker, other: &'r BrokerRegistration) -> Option<(&'r str, u16)> {
-    let configured = || other.endpoint(&broker.config.configured_inter_broker_listener().to_ascii_uppercase());
-    other.endpoint(&broker.inter_broker_listener).or_else(configured)
+    let configured = || other.endpoint(&broker.context.config.configured_inter_broker_listener().to_ascii_uppercase());
+    other.endpoint(&broker.context.inter_broker_listener).or_else(configured)
 }
 
 /// Fences `other` when it has gone. `None` when it has no listener.
@@ -99,7 +99,7 @@ fn among_brokers<'r>(broker: &Broker, other: &'r BrokerRegistration) -> Option<(
 fn watch(broker: &Broker, other: &BrokerRegistration, verdict: Arc<Verdict>) -> Option<Watch> {
     let first = || other.record.end_points.first().map(|first| (&*first.host, first.port));
     let (host, port) = among_brokers(broker, other).or_else(first)?;
-    let (node, epoch, quorum) = (other.node(), other.epoch(), Arc::downgrade(&broker.quorum));
+    let (node, epoch, quorum) = (other.node(), other.epoch(), Arc::downgrade(&broker.context.quorum));
     let refused = move |has_listened: bool| {
         if !verdict.has_gone(has_listened) {
             return;
@@ -110,12 +110,16 @@ fn watch(broker: &Broker, other: &BrokerRegistration, verdict: Arc<Verdict>) -> 
             tracing::error!(%refusal, "a broker that has gone cannot be fenced");
         }
     };
-    Some(broker.lanes.signs.watch(&Address { host: host.to_owned(), port }, Box::new(refused)))
+    Some(broker.context.lanes.signs.watch(&Address { host: host.to_owned(), port }, Box::new(refused)))
 }
 
 #[cfg(test)]
 mod tests {
-    use super::{SeededRng, Uuid, Verdict, incarnation, listens_before_unfencing};
+    use super::SeededRng;
+    use super::Uuid;
+    use super::Verdict;
+    use super::incarnation;
+    use super::listens_before_unfencing;
 
     #[test]
     fn our_incarnations_are_told_apart_from_random_ones() {

@@ -2,7 +2,7 @@
 //! MirrorMaker goes on after this answer, and takes a closed connection for a fault.
 
 use crate::api::ask_controller;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Acl, Filter, Pattern, ResourceType};
 use network::Reply;
@@ -51,7 +51,7 @@ pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeAclsR
 /// The ACLs that a filter selects, those of one resource together.
 fn selected(broker: &Broker, filter: &Filter) -> Vec<DescribeAclsResource<'static>> {
     let mut resources: BTreeMap<(ResourceType, Box<str>, Pattern), Vec<AclDescription<'static>>> = BTreeMap::new();
-    for r in broker.image().acls() {
+    for r in broker.context.image().acls() {
         let codes = [r.resource_type, r.pattern_type, r.operation, r.permission_type];
         let acl = Acl::from_codes(codes, &r.resource_name, &r.principal, &r.host);
         let Some(acl) = acl.filter(|acl| filter.has(acl)) else { continue };

@@ -1,8 +1,8 @@
 //! AlterReplicaLogDirs (KIP-113): moves replicas between the log dirs of this node. The answer says that a move was
 //! begun; DescribeLogDirs tells how far it is.
 
-use crate::broker::Broker;
-use crate::partitions::has_short_name;
+use crate::Broker;
+use partition::has_short_name;
 use crate::request::caller::Caller;
 use network::Reply;
 use protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
@@ -13,7 +13,7 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ErrorCode, Refusal, TopicPartition};
 
-pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &AlterReplicaLogDirsRequest<'_>) -> Reply {
+pub fn handle(broker: &Broker, caller: &Caller, request: &AlterReplicaLogDirsRequest<'_>) -> Reply {
     // A topic may be named with several dirs, and is answered once.
     let mut results: BTreeMap<&str, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
     for dir in &request.dirs {
@@ -45,28 +45,28 @@ fn begin(broker: &Broker, path: &str, topic: &str, index: i32) -> Result<(), Ref
         let why = "the topic's name is too long: the folder of its copy would have more than 255 bytes";
         return Err(Refusal::new(ErrorCode::InvalidTopicException, why));
     }
-    let to = broker.partitions.dir_at(path).ok_or_else(|| {
+    let to = broker.manager.partitions.dir_at(path).ok_or_else(|| {
         let why = format!("{} is not one of log.dirs", telemetry::shown(path));
         Refusal::new(ErrorCode::LogDirNotFound, why)
     })?;
-    if broker.log_dirs[to].is_offline() {
+    if broker.manager.log_dirs[to].is_offline() {
         return Err(Refusal::new(ErrorCode::KafkaStorageError, format!("{path} is offline")));
     }
-    let partition = broker.partition_by_name(topic, index).inspect_err(|refusal| {
+    let partition = broker.manager.partition_by_name(topic, index).inspect_err(|refusal| {
         // `kafka-reassign-partitions` names the log dir of a replica before this node has it.
         if refusal.code == ErrorCode::NotLeaderOrFollower {
-            broker.partitions.prefer(tp.clone(), to);
+            broker.manager.partitions.prefer(tp.clone(), to);
         }
     })?;
-    if broker.log_dirs[partition.dir()].is_offline() {
+    if broker.manager.log_dirs[partition.dir()].is_offline() {
         return Err(Refusal::new(ErrorCode::KafkaStorageError, "the replica is in a log dir that is offline"));
     }
     if partition.is_tiered() {
         let why = "replicas of topics with tiered storage cannot be moved between log dirs";
         return Err(Refusal::new(ErrorCode::InvalidRequest, why));
     }
-    let id = broker.image().topics().by_name(topic).map(metadata::TopicImage::id);
+    let id = broker.context.image().topics().by_name(topic).map(metadata::TopicImage::id);
     let id = id.ok_or_else(|| Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted"))?;
-    broker.partitions.want_move((id, index), &partition, to);
+    broker.manager.partitions.want_move((id, index), &partition, to);
     Ok(())
 }

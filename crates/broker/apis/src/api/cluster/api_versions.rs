@@ -2,9 +2,10 @@
 //! finalized.
 
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::answer::ReplyTo;
-use crate::request::caller::{Caller, Principal};
+use crate::request::caller::Caller;
+use crate::request::caller::Principal;
 use crate::request::session::Session;
 use authorizer::{Operation, Resource};
 use network::{ClientSoftware, ConnContext, Reply};
@@ -18,7 +19,7 @@ use protocol::wire::{Refusing, UnknownTags};
 use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
-pub(crate) fn handle(
+pub fn handle(
     broker: &Broker,
     caller: &Caller,
     cx: &mut ConnContext<Session>,
@@ -41,7 +42,7 @@ pub(crate) fn handle(
             let why = "a client names both the cluster and the node that it means, or neither";
             return caller.refuse(request, &Refusal::new(ErrorCode::InvalidRequest, why));
         }
-        (_, Some(cluster), node) if **cluster == *broker.cluster_id && node == broker.node_id.0 => {}
+        (_, Some(cluster), node) if **cluster == *broker.context.cluster_id && node == broker.context.node_id.0 => {}
         _ => {
             let why = "this is not the node that the client means";
             return caller.refuse(request, &Refusal::new(ErrorCode::RebootstrapRequired, why));
@@ -96,7 +97,7 @@ fn is_software_name(text: &str) -> bool {
 
 fn response(broker: &Broker, caller: &Caller) -> ApiVersionsResponse<'static> {
     let served = ApiKey::ALL.iter().filter(|key| crate::api::is_served_on(**key, caller.is_on_controller_listener()));
-    let image = broker.image();
+    let image = broker.context.image();
     // librdkafka logs a line whenever it finds these APIs. Kafka advertises them only with a metrics plugin (KIP-714).
     let has_subscription = image.config_resources(CLIENT_METRICS).next().is_some();
     let is_telemetry = |key: &ApiKey| matches!(key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry);
@@ -110,7 +111,7 @@ fn response(broker: &Broker, caller: &Caller) -> ApiVersionsResponse<'static> {
     // (KIP-584).
     let supported = metadata::SUPPORTED_FEATURES.iter().filter(|feature| caller.version() >= 4 || feature.min > 0);
     // The level of kraft.version lives in control records, and level 0 is not shown (KIP-853).
-    let kraft_version = Some((metadata::KRAFT_VERSION, broker.quorum.kraft_version())).filter(|(_, level)| *level > 0);
+    let kraft_version = Some((metadata::KRAFT_VERSION, broker.context.quorum.kraft_version())).filter(|(_, level)| *level > 0);
     ApiVersionsResponse {
         api_keys: api_keys.collect(),
         supported_features: supported

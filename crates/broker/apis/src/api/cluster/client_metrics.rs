@@ -2,9 +2,10 @@
 //! with `client-metrics` configs, and they stand among the node's own. Nothing of them is kept beyond the newest
 //! values, of a bounded number of series.
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::pushed::{PushRefused, Subscription};
+use crate::request::pushed::PushRefused;
+use crate::request::pushed::Subscription;
 use metadata::MetadataImage;
 use network::{ClientSoftware, Reply};
 use protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;
@@ -35,14 +36,14 @@ pub(crate) fn subscriptions(
         Uuid::ZERO => random_id(broker),
         known => known,
     };
-    let subscription = subscription(&broker.image(), caller, software, client_instance_id);
-    broker.pushed.ask(client_instance_id, caller.client_id(), subscription.clone(), broker.clock.monotonic());
+    let subscription = subscription(&broker.context.image(), caller, software, client_instance_id);
+    broker.pushed.ask(client_instance_id, caller.client_id(), subscription.clone(), broker.context.clock.monotonic());
     caller.now(&GetTelemetrySubscriptionsResponse {
         client_instance_id,
         subscription_id: subscription.id(),
         accepted_compression_types: CODECS.iter().map(|codec| *codec as i8).collect(),
         push_interval_ms: subscription.interval_ms,
-        telemetry_max_bytes: i32::try_from(broker.config.number("telemetry.max.bytes")).unwrap_or(i32::MAX),
+        telemetry_max_bytes: i32::try_from(broker.context.config.number("telemetry.max.bytes")).unwrap_or(i32::MAX),
         // Prometheus wants sums, not what was added.
         delta_temporality: false,
         requested_metrics: subscription.metrics.into_iter().map(Cow::Owned).collect(),
@@ -51,10 +52,10 @@ pub(crate) fn subscriptions(
 }
 
 fn random_id(broker: &Broker) -> Uuid {
-    Uuid::random(&mut broker.secrets.lock())
+    Uuid::random(&mut broker.context.secrets.lock())
 }
 
-pub(crate) fn push(
+pub fn push(
     broker: &Broker,
     caller: &Caller,
     software: &ClientSoftware,
@@ -76,11 +77,11 @@ fn take(
     if request.client_instance_id == Uuid::ZERO {
         return refused(ErrorCode::InvalidRequest, "a client gets its instance id with GetTelemetrySubscriptions");
     }
-    let subscription = subscription(&broker.image(), caller, software, request.client_instance_id);
+    let subscription = subscription(&broker.context.image(), caller, software, request.client_instance_id);
     if request.subscription_id != subscription.id() {
         return refused(ErrorCode::UnknownSubscriptionId, "the subscription has changed: ask for it again");
     }
-    let bytes_max = usize::try_from(broker.config.number("telemetry.max.bytes")).unwrap_or(usize::MAX);
+    let bytes_max = usize::try_from(broker.context.config.number("telemetry.max.bytes")).unwrap_or(usize::MAX);
     if request.metrics.len() > bytes_max {
         return refused(ErrorCode::TelemetryTooLarge, "the metrics are longer than telemetry.max.bytes");
     }
@@ -92,7 +93,7 @@ fn take(
     if record::decompress(codec, &request.metrics, DECOMPRESSED_MAX.saturating_mul(bytes_max), &mut metrics).is_err() {
         return refused(ErrorCode::InvalidRecord, "the metrics cannot be decompressed");
     }
-    let (id, now) = (request.client_instance_id, broker.clock.monotonic());
+    let (id, now) = (request.client_instance_id, broker.context.clock.monotonic());
     let taken = broker.pushed.push(id, caller.client_id(), subscription, request.terminating, now, &metrics);
     taken.map_err(|why| match why {
         PushRefused::TooEarly => {

@@ -1,7 +1,7 @@
 //! DescribeClientQuotas and AlterClientQuotas (KIP-546).
 
 use crate::api::ask_controller;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use metadata::QuotaEntity;
 use network::Reply;
@@ -49,7 +49,7 @@ pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeClien
         let own = entity.iter().find(|(own, _)| own == kind.name()).map(|(_, name)| name.as_deref());
         own.is_some_and(|own| name.is_none_or(|name| name == own))
     };
-    let image = broker.image();
+    let image = broker.context.image();
     let selected = image.quota_entities().filter(|entity| {
         wanted.iter().all(|part| has(entity, part)) && (!request.strict || entity.len() == wanted.len())
     });

@@ -1,6 +1,6 @@
 //! AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter (KIP-853): who votes in the metadata quorum.
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use network::Reply;
 use protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
@@ -16,23 +16,23 @@ use types::Refusal;
 /// How long the quorum's leader may take beyond what the request allows: it has to answer that the time is over.
 const TIMEOUT: Duration = Duration::from_secs(35);
 
-pub(crate) fn add(broker: &Arc<Broker>, caller: &Caller, request: AddRaftVoterRequest<'_>) -> Reply {
-    change(broker, caller, request.into_owned(), async |broker, request| broker.quorum.add_voter(request).await)
+pub fn add(broker: &Arc<Broker>, caller: &Caller, request: AddRaftVoterRequest<'_>) -> Reply {
+    change(broker, caller, request.into_owned(), async |broker, request| broker.context.quorum.add_voter(request).await)
 }
 
-pub(crate) fn remove(broker: &Arc<Broker>, caller: &Caller, request: RemoveRaftVoterRequest<'_>) -> Reply {
-    change(broker, caller, request.into_owned(), async |broker, request| broker.quorum.remove_voter(request).await)
+pub fn remove(broker: &Arc<Broker>, caller: &Caller, request: RemoveRaftVoterRequest<'_>) -> Reply {
+    change(broker, caller, request.into_owned(), async |broker, request| broker.context.quorum.remove_voter(request).await)
 }
 
 /// Voters say this of themselves, and find the leader without help. The answer names it.
 pub(crate) fn update(broker: &Arc<Broker>, caller: &Caller, request: UpdateRaftVoterRequest<'_>) -> Reply {
     let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
     Reply::Later(Box::pin(async move {
-        let mut answer = match broker.quorum.update_voter(&request).await {
+        let mut answer = match broker.context.quorum.update_voter(&request).await {
             Ok(()) => Default::default(),
             Err(refusal) => request.refused(caller.version(), &refusal),
         };
-        let status = broker.quorum.status();
+        let status = broker.context.quorum.status();
         let (host, port) = status.leader_address.map(|at| (at.host, i32::from(at.port))).unwrap_or_default();
         answer.current_leader = CurrentLeader {
             leader_id: status.leader.0,
@@ -58,10 +58,10 @@ where
 {
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
-        let answer = if broker.quorum.is_active() || caller.is_on_controller_listener() {
+        let answer = if broker.context.quorum.is_active() || caller.is_on_controller_listener() {
             decide(&broker, &request).await.map(|()| R::Response::default())
         } else {
-            broker.ask_elsewhere(&caller, caller.version(), &request, TIMEOUT).await
+            crate::api::forwarding::ask_elsewhere(&broker.context, &caller, caller.version(), &request, TIMEOUT).await
         };
         caller.later(&answer.unwrap_or_else(|refusal| request.refused(caller.version(), &refusal)))
     }))

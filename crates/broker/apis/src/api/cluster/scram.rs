@@ -1,6 +1,6 @@
 //! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554). Keys are shown to no one.
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use metadata::MetadataImage;
 use network::Reply;
@@ -22,7 +22,7 @@ pub(crate) fn alter(broker: &Arc<Broker>, caller: &Caller, request: AlterUserScr
 }
 
 pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeUserScramCredentialsRequest<'_>) -> Reply {
-    let image = broker.image();
+    let image = broker.context.image();
     // How often each user is asked for.
     let mut asked: BTreeMap<String, usize> = BTreeMap::new();
     match request.users.as_deref().unwrap_or_default() {

@@ -2,8 +2,9 @@
 //!
 //! Only who has shown by something of its own who it is may ask: a token makes no others (S36).
 
-use crate::broker::Broker;
-use crate::request::caller::{Caller, Proof};
+use crate::Broker;
+use crate::request::caller::Caller;
+use crate::request::caller::Proof;
 use authorizer::{Operation, Principal, Resource, ResourceType};
 use network::Reply;
 use protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;
@@ -115,7 +116,7 @@ pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeDeleg
             || caller.may(Operation::Describe, on_token)
             || caller.may(Operation::DescribeTokens, on_owner)
     };
-    let image = broker.image();
+    let image = broker.context.image();
     let tokens = image.delegation_tokens().filter(|token| {
         asked.as_ref().is_none_or(|owners| owners.iter().any(|owner| is_of(token, owner))) && may_see(token)
     });

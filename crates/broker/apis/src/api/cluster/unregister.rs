@@ -1,6 +1,6 @@
 //! UnregisterBroker and UnregisterController: forget a node that does not come back.
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use network::Reply;
 use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
@@ -10,10 +10,10 @@ use std::sync::Arc;
 /// The requests have no timeout of their own.
 const TIMEOUT_MS: i32 = 30_000;
 
-pub(crate) fn broker(broker: &Arc<Broker>, caller: &Caller, request: UnregisterBrokerRequest) -> Reply {
+pub fn broker(broker: &Arc<Broker>, caller: &Caller, request: UnregisterBrokerRequest) -> Reply {
     crate::api::ask_controller(broker, caller, TIMEOUT_MS, request)
 }
 
-pub(crate) fn controller(broker: &Arc<Broker>, caller: &Caller, request: UnregisterControllerRequest) -> Reply {
+pub fn controller(broker: &Arc<Broker>, caller: &Caller, request: UnregisterControllerRequest) -> Reply {
     crate::api::ask_controller(broker, caller, TIMEOUT_MS, request)
 }

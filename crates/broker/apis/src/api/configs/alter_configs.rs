@@ -2,9 +2,11 @@
 //! and levels of the log.
 
 use super::describe_configs::resource;
-use super::{connections, loggers, with_rights};
+use super::connections;
+use super::loggers;
+use super::with_rights;
 use crate::api::ask_controller_for_rest;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::changes;
 use authorizer::{Operation, Resource};
@@ -104,6 +106,6 @@ fn alter_loggers(
     asked: &AlterConfigsResource<'_>,
     validate_only: bool,
 ) -> AlterConfigsResourceResponse<'static> {
-    let altered = loggers::alter(broker.node_id, asked, validate_only);
+    let altered = loggers::alter(broker.context.node_id, asked, validate_only);
     answer(asked, altered.map(|changed| changes::log(caller, &changed)).err())
 }

@@ -2,8 +2,9 @@
 //! the files that they name are this broker's. So are the log dirs that `cordoned.log.dirs` names.
 
 use super::describe_configs::resource;
-use crate::authentication::{dynamic_configs, is_of_connections};
-use crate::broker::Broker;
+use crate::authentication::dynamic_configs;
+use crate::authentication::is_of_connections;
+use crate::Broker;
 use config::{changed_list, words};
 use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use std::collections::BTreeMap;
@@ -25,7 +26,7 @@ pub(super) fn check(
     (kind, name): (i8, &str),
     values: &mut dyn Iterator<Item = (&str, &str)>,
 ) -> Result<(), Refusal> {
-    if kind != resource::BROKER || name != broker.node_id.to_string() {
+    if kind != resource::BROKER || name != broker.context.node_id.to_string() {
         return Ok(());
     }
     let mut of_connections = BTreeMap::new();
@@ -40,7 +41,7 @@ pub(super) fn check(
 
 /// Checks what changes make of the values that this broker has.
 pub(super) fn check_changes(broker: &Broker, asked: &AlterConfigsResource<'_>) -> Result<(), Refusal> {
-    if asked.resource_type != resource::BROKER || *asked.resource_name != broker.node_id.to_string() {
+    if asked.resource_type != resource::BROKER || *asked.resource_name != broker.context.node_id.to_string() {
         return Ok(());
     }
     let set = asked.configs.iter().filter(|config| [SET, APPEND].contains(&config.config_operation));
@@ -50,14 +51,14 @@ pub(super) fn check_changes(broker: &Broker, asked: &AlterConfigsResource<'_>) -
     if !asked.configs.iter().any(|config| is_of_connections(&config.name)) {
         return Ok(());
     }
-    let mut values = dynamic_configs(&broker.config, &broker.image());
+    let mut values = dynamic_configs(&broker.context.config, &broker.context.image());
     for change in asked.configs.iter().filter(|config| is_of_connections(&config.name)) {
         let (name, value) = (change.name.to_string(), change.value.as_deref().unwrap_or_default());
         match change.config_operation {
             SET => drop(values.insert(name, value.to_owned())),
             DELETE => drop(values.remove(&name)),
             operation => {
-                let now = values.get(&name).map(String::as_str).or_else(|| broker.config.value(&name));
+                let now = values.get(&name).map(String::as_str).or_else(|| broker.context.config.value(&name));
                 let changed = changed_list(now.unwrap_or_default(), value, operation == APPEND);
                 values.insert(name, changed);
             }
@@ -68,7 +69,7 @@ pub(super) fn check_changes(broker: &Broker, asked: &AlterConfigsResource<'_>) -
 
 /// A typing error in a dir's name would cordon nothing, and look as if it had.
 fn check_cordoned(broker: &Broker, name: &str, value: &str) -> Result<(), Refusal> {
-    let is_there = |dir: &&str| *dir == ALL_DIRS || broker.config.log_dirs.iter().any(|known| known == Path::new(dir));
+    let is_there = |dir: &&str| *dir == ALL_DIRS || broker.context.config.log_dirs.iter().any(|known| known == Path::new(dir));
     match words(value).find(|dir| !is_there(dir)) {
         Some(dir) if name == CORDONED => {
             let why = format!("{CORDONED} names {dir}, which is none of this broker's log.dirs");

@@ -1,7 +1,8 @@
 //! DescribeConfigs (KIP-133, KIP-226, KIP-569): effective values with their source, synonyms and documentation.
 
-use super::{loggers, with_rights};
-use crate::broker::Broker;
+use super::loggers;
+use super::with_rights;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::Operation;
 use config::{ConfigEntry, ConfigSource, Synonym};
@@ -14,15 +15,15 @@ use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
 /// Resource types of configs (`ConfigResource.Type`).
-pub(crate) mod resource {
-    pub(crate) const TOPIC: i8 = 2;
+pub mod resource {
+    pub const TOPIC: i8 = 2;
     pub(crate) const BROKER: i8 = 4;
     pub(crate) const BROKER_LOGGER: i8 = 8;
     pub(crate) const CLIENT_METRICS: i8 = 16;
     pub(crate) const GROUP: i8 = 32;
 }
 
-pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &DescribeConfigsRequest<'_>) -> Reply {
+pub fn handle(broker: &Broker, caller: &Caller, request: &DescribeConfigsRequest<'_>) -> Reply {
     let results = request.resources.iter().map(|asked| {
         let blank = DescribeConfigsResult {
             resource_type: asked.resource_type,
@@ -47,7 +48,7 @@ fn configs(
 ) -> Result<Vec<DescribeConfigsResourceResult<'static>>, Refusal> {
     caller.check(Operation::DescribeConfigs, with_rights(asked.resource_type, &asked.resource_name))?;
     if asked.resource_type == resource::BROKER_LOGGER {
-        return loggers::describe(broker.node_id, &asked.resource_name, |logger| is_wanted(asked, logger));
+        return loggers::describe(broker.context.node_id, &asked.resource_name, |logger| is_wanted(asked, logger));
     }
     let entries = entries(broker, asked)?.into_iter().filter(|entry| is_wanted(asked, &entry.name));
     Ok(entries.map(|entry| describe(request, entry)).collect())
@@ -62,7 +63,7 @@ fn is_wanted(asked: &DescribeConfigsResource<'_>, name: &str) -> bool {
 }
 
 fn entries(broker: &Broker, asked: &DescribeConfigsResource<'_>) -> Result<Vec<ConfigEntry>, Refusal> {
-    let image = broker.image();
+    let image = broker.context.image();
     let name = &*asked.resource_name;
     match asked.resource_type {
         resource::TOPIC => {
@@ -70,18 +71,18 @@ fn entries(broker: &Broker, asked: &DescribeConfigsResource<'_>) -> Result<Vec<C
             if image.topics().by_name(name).is_none() {
                 return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist")));
             }
-            Ok(broker.topic_config_entries(&image, name))
+            Ok(broker.context.topic_config_entries(&image, name))
         }
-        resource::BROKER if name.is_empty() => Ok(broker.default_broker_config_entries(&image)),
+        resource::BROKER if name.is_empty() => Ok(broker.context.default_broker_config_entries(&image)),
         resource::BROKER => match name.parse::<i32>() {
-            Ok(id) if id == broker.node_id.0 => Ok(broker.broker_config_entries(&image)),
+            Ok(id) if id == broker.context.node_id.0 => Ok(broker.context.broker_config_entries(&image)),
             _ => {
-                let why = format!("this is broker {}: ask broker {name} for its configs", broker.node_id);
+                let why = format!("this is broker {}: ask broker {name} for its configs", broker.context.node_id);
                 Err(Refusal::new(ErrorCode::InvalidRequest, why))
             }
         },
-        resource::CLIENT_METRICS if !name.is_empty() => Ok(broker.client_metrics_entries(&image, name)),
-        resource::GROUP if !name.is_empty() => Ok(broker.group_config_entries(&image, name)),
+        resource::CLIENT_METRICS if !name.is_empty() => Ok(broker.context.client_metrics_entries(&image, name)),
+        resource::GROUP if !name.is_empty() => Ok(broker.context.group_config_entries(&image, name)),
         other => {
             let why = format!("resource type {other} has no configs on this node");
             Err(Refusal::new(ErrorCode::InvalidRequest, why))

@@ -1,7 +1,7 @@
 //! ListConfigResources (KIP-1142): which resources have, or may have, configs.
 
 use super::describe_configs::resource;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use network::Reply;
 use protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
@@ -9,7 +9,7 @@ use protocol::messages::list_config_resources_response::{ConfigResource, ListCon
 use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
-pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &ListConfigResourcesRequest) -> Reply {
+pub fn handle(broker: &Broker, caller: &Caller, request: &ListConfigResourcesRequest) -> Reply {
     use resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
     // Version 0 was ListClientMetricsResources and can name nothing else.
     let supported: &[i8] =
@@ -19,7 +19,7 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &ListConfigResou
         let why = "this version cannot list a kind of resource that is asked for";
         return caller.refuse(request, &Refusal::new(ErrorCode::UnsupportedVersion, why));
     }
-    let image = broker.image();
+    let image = broker.context.image();
     let mut config_resources = Vec::new();
     let mut add = |kind: i8, names: Vec<String>| {
         config_resources.extend(names.into_iter().map(|name| ConfigResource {
@@ -32,7 +32,7 @@ pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &ListConfigResou
         let names = match kind {
             TOPIC => image.topics().names().map(str::to_owned).collect(),
             BROKER | BROKER_LOGGER => {
-                broker.endpoints(&image, caller.listener(), true).iter().map(|e| e.node.to_string()).collect()
+                broker.context.endpoints(&image, caller.listener(), true).iter().map(|e| e.node.to_string()).collect()
             }
             kind => image.config_resources(kind).map(str::to_owned).collect(),
         };

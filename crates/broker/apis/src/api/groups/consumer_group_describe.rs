@@ -1,8 +1,9 @@
 //! ConsumerGroupDescribe (KIP-848, KIP-1099).
 
 use super::consumer_protocol;
-use super::describe::{Asked, describe};
-use crate::broker::Broker;
+use super::describe::Asked;
+use super::describe::describe;
+use crate::Broker;
 use crate::request::caller::Caller;
 use network::Reply;
 use protocol::extension::GROUP_JOURNAL;
@@ -10,7 +11,7 @@ use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRe
 use protocol::messages::consumer_group_describe_response::{ConsumerGroupDescribeResponse, DescribedGroup};
 use std::sync::Arc;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ConsumerGroupDescribeRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ConsumerGroupDescribeRequest<'_>) -> Reply {
     if let Err(refusal) = consumer_protocol(broker) {
         return caller.refuse(request, &refusal);
     }

@@ -1,7 +1,9 @@
 //! ConsumerGroupHeartbeat (KIP-848, KIP-1082).
 
-use super::{ask_group, consumer_protocol, mismatch};
-use crate::broker::Broker;
+use super::ask_group;
+use super::consumer_protocol;
+use super::mismatch;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -10,7 +12,7 @@ use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbea
 use protocol::wire::Refusing;
 use types::Refusal;
 
-pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &ConsumerGroupHeartbeatRequest<'_>) -> Reply {
+pub fn handle(broker: &Broker, caller: &Caller, request: &ConsumerGroupHeartbeatRequest<'_>) -> Reply {
     if let Err(refusal) = consumer_protocol(broker) {
         return caller.refuse(request, &refusal);
     }

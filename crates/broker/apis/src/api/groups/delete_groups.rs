@@ -1,8 +1,9 @@
 //! DeleteGroups (KIP-229).
 
-use super::{ask_shards, split};
+use super::ask_shards;
+use super::split;
 use crate::api::shares::offsets::forget;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::Operation;
 use group_coordinator::share::Places;
@@ -14,7 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::ErrorCode;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGroupsRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGroupsRequest<'_>) -> Reply {
     // The answer is keyed by the group's id, so each is answered once.
     let ids: BTreeSet<&str> = request.groups_names.iter().map(AsRef::as_ref).collect();
     let (allowed, denied) = split(caller, Operation::Delete, ids.into_iter());

@@ -1,9 +1,10 @@
 //! The steps that the descriptions of consumer, streams and share groups have in common: who may see a group, which
 //! shard knows it, and what the caller may do with it.
 
-use super::{ask_shards, split};
-use crate::broker::Broker;
-use crate::lag;
+use super::ask_shards;
+use super::split;
+use crate::Broker;
+use coordinator_runtime::lag;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Effects;
@@ -100,7 +101,7 @@ pub(crate) fn describe<G: Described, R: Response + 'static>(
         if let Some(options) = lag {
             for group in &mut groups {
                 let Some(id) = group.found().map(str::to_owned) else { continue };
-                if let Some(report) = lag::described(&broker, &caller, &id, &options).await {
+                if let Some(report) = lag::described(&broker.coordinators, &|topic| caller.may_describe(topic), &id, &options).await {
                     group.tags().push(GROUP_LAG, report);
                 }
             }

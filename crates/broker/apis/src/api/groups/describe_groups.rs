@@ -1,8 +1,9 @@
 //! DescribeGroups (KIP-345, KIP-430, KIP-1043) of classic groups.
 
-use super::{ask_shards, split};
-use crate::broker::Broker;
-use crate::lag;
+use super::ask_shards;
+use super::split;
+use crate::Broker;
+use coordinator_runtime::lag;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -13,7 +14,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::ErrorCode;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeGroupsRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeGroupsRequest<'_>) -> Reply {
     let with_journal = request.unknown_tags.get(GROUP_JOURNAL).is_some();
     let with_operations = request.include_authorized_operations;
     // The empty name is one, too: offsets can be committed for it.
@@ -39,7 +40,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeGr
         let found = groups.iter_mut().filter(|group| group.error_code == 0 && group.group_state != "Dead");
         for (group, options) in found.zip(std::iter::repeat(lag.as_deref())) {
             let Some(options) = options else { break };
-            if let Some(report) = lag::described(&broker, &caller, &group.group_id, options).await {
+            if let Some(report) = lag::described(&broker.coordinators, &|topic| caller.may_describe(topic), &group.group_id, options).await {
                 group.unknown_tags.push(GROUP_LAG, report);
             }
         }

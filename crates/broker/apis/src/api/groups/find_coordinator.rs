@@ -1,11 +1,16 @@
 //! FindCoordinator (KIP-699): who coordinates a group, or a transactional id. The topic that their state is in is made
 //! when the first of them is looked for.
 
-use crate::api::topics::create_topics::CREATE_TOPICS_VERSION;
-use crate::broker::{Broker, NodeEndpoint};
-use crate::coordinators::{GroupCoordinator, Hosted, ShareCoordinator, TransactionCoordinator};
+use node_context::CREATE_TOPICS_VERSION;
+use crate::Broker;
+use node_context::NodeEndpoint;
+use coordinator_runtime::coordinators::GroupCoordinator;
+use coordinator_runtime::coordinators::Hosted;
+use coordinator_runtime::coordinators::ShareCoordinator;
+use coordinator_runtime::coordinators::TransactionCoordinator;
 use crate::request::caller::Caller;
-use crate::request::living::{has_others, once_settled};
+use crate::request::liveness::has_others;
+use crate::request::liveness::once_settled;
 use authorizer::{Operation, Resource};
 use group_coordinator::Groups;
 use metadata::MetadataImage;
@@ -77,7 +82,7 @@ impl Kind {
     }
 }
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: FindCoordinatorRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: FindCoordinatorRequest<'_>) -> Reply {
     if !has_others(broker) {
         return answer(broker, caller, &request);
     }
@@ -118,7 +123,7 @@ fn answer(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorReques
         Ok(key) => allowed.push(key),
         Err(refused) => denied.push(refused),
     });
-    if allowed.is_empty() || broker.image().topics().by_name(kind.topic()).is_some() {
+    if allowed.is_empty() || broker.context.image().topics().by_name(kind.topic()).is_some() {
         denied.extend(find(broker, kind, &listener, allowed, None));
         return caller.now(&response(caller.version(), denied));
     }
@@ -150,14 +155,14 @@ fn find(
     keys: Vec<String>,
     failed: Option<&Refusal>,
 ) -> Vec<(String, Found)> {
-    let image = broker.image();
+    let image = broker.context.image();
     let unavailable = |why: &'static str| Refusal::new(ErrorCode::CoordinatorNotAvailable, why);
     let find_one = |key: &str| {
         let index = kind.shard_of(&image, key).map_err(|_| no_topic(kind, failed))?;
         let topic = image.topics().by_name(kind.topic());
         let partition = topic.and_then(|topic| topic.partition(index));
         let leader = partition.map(|partition| partition.leader);
-        let endpoints = broker.endpoints(&image, listener, false);
+        let endpoints = broker.context.endpoints(&image, listener, false);
         let found = endpoints.into_iter().find(|endpoint| Some(endpoint.node) == leader);
         found.ok_or_else(|| unavailable("its partition has no leader that can be reached on this listener"))
     };
@@ -174,7 +179,7 @@ fn find(
 /// # Errors
 /// Returns the controller's error if the topic cannot be created.
 pub(crate) async fn ensure_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Result<(), Refusal> {
-    if broker.image().topics().by_name(kind.topic()).is_some() {
+    if broker.context.image().topics().by_name(kind.topic()).is_some() {
         return Ok(());
     }
     create_topic(broker, kind, caller).await
@@ -183,7 +188,7 @@ pub(crate) async fn ensure_topic(broker: &Arc<Broker>, kind: Kind, caller: &Call
 /// Makes the topic with the partitions and replicas that the configs say, compacted, as Kafka does.
 async fn create_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Result<(), Refusal> {
     let replicas = format!("{}.replication.factor", kind.configs());
-    let number = |name: &str| broker.config.number(&format!("{}.{name}", kind.configs()));
+    let number = |name: &str| broker.context.config.number(&format!("{}.{name}", kind.configs()));
     let mut configs = vec![("segment.bytes", number("segment.bytes").to_string())];
     // The share coordinator cuts its log itself.
     configs.push(("cleanup.policy", if kind == Kind::Shares { "delete" } else { "compact" }.to_owned()));
@@ -203,7 +208,7 @@ async fn create_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Resu
     let topic = CreatableTopic {
         name: Cow::Borrowed(kind.topic()),
         num_partitions: i32::try_from(number("num.partitions")).unwrap_or(i32::MAX),
-        replication_factor: i16::try_from(broker.config.number(&replicas)).unwrap_or(i16::MAX),
+        replication_factor: i16::try_from(broker.context.config.number(&replicas)).unwrap_or(i16::MAX),
         configs: configs
             .into_iter()
             .map(|(name, value)| CreatableTopicConfig {
@@ -216,7 +221,7 @@ async fn create_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Resu
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
     // The node makes it, on nobody's behalf: who looks for a coordinator need not have the right to make topics.
-    let response = broker.ask_controller(&caller.of_node(), CREATE_TIMEOUT_MS, CREATE_TOPICS_VERSION, &request).await?;
+    let response = crate::api::forwarding::ask_controller(&broker.context, &caller.of_node(), CREATE_TIMEOUT_MS, CREATE_TOPICS_VERSION, &request).await?;
     let code = response.topics.first().and_then(|topic| ErrorCode::from_code(topic.error_code));
     match code.unwrap_or(ErrorCode::UnknownServerError) {
         // Another request was faster.
@@ -264,7 +269,8 @@ fn response(version: i16, found: Vec<(String, Found)>) -> FindCoordinatorRespons
 
 #[cfg(test)]
 mod tests {
-    use super::{Kind, no_topic};
+    use super::Kind;
+    use super::no_topic;
     use types::{ErrorCode, Refusal};
 
     #[test]

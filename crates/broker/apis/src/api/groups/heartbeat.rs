@@ -1,7 +1,8 @@
 //! Heartbeat (KIP-62, KIP-345).
 
-use super::{ask_group, mismatch};
-use crate::broker::Broker;
+use super::ask_group;
+use super::mismatch;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -10,7 +11,7 @@ use protocol::messages::heartbeat_response::HeartbeatResponse;
 use protocol::wire::Refusing;
 use types::{ErrorCode, Refusal};
 
-pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &HeartbeatRequest<'_>) -> Reply {
+pub fn handle(broker: &Broker, caller: &Caller, request: &HeartbeatRequest<'_>) -> Reply {
     if request.group_id.is_empty() {
         return caller.refuse(request, &Refusal::new(ErrorCode::InvalidGroupId, "a group has a name"));
     }

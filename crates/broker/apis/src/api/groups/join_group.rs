@@ -1,7 +1,8 @@
 //! JoinGroup (KIP-62, KIP-345, KIP-394, KIP-559, KIP-800, KIP-814).
 
-use super::{ask_group, mismatch};
-use crate::broker::Broker;
+use super::ask_group;
+use super::mismatch;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -14,7 +15,7 @@ use types::{ErrorCode, Refusal};
 /// From this version on there may be no protocol in an answer.
 const PROTOCOL_NULLABLE_FROM: i16 = 7;
 
-pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &JoinGroupRequest<'_>) -> Reply {
+pub fn handle(broker: &Broker, caller: &Caller, request: &JoinGroupRequest<'_>) -> Reply {
     let version = caller.version();
     if request.group_id.is_empty() {
         let refusal = Refusal::new(ErrorCode::InvalidGroupId, "a group has a name");

@@ -1,8 +1,8 @@
 //! ListGroups (KIP-518, KIP-848): the groups of every shard of this node.
 
 use super::settled;
-use crate::broker::Broker;
-use crate::lag;
+use crate::Broker;
+use coordinator_runtime::lag;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use group_coordinator::Filter;
@@ -13,17 +13,17 @@ use protocol::messages::list_groups_response::ListGroupsResponse;
 use std::sync::Arc;
 use types::ErrorCode;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ListGroupsRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ListGroupsRequest<'_>) -> Reply {
     let lower = |names: &[std::borrow::Cow<'_, str>]| {
         names.iter().map(|name| name.trim().to_ascii_lowercase()).collect::<Vec<_>>()
     };
     let filter = Filter { states: lower(&request.states_filter), types: lower(&request.types_filter) };
     let answers: Vec<_> = broker
-        .groups
+        .coordinators.groups
         .indexes()
         .into_iter()
         .map(|index| {
-            broker.groups.ask(index, |groups, now, ticket, effects| {
+            broker.coordinators.groups.ask(index, |groups, now, ticket, effects| {
                 groups.list(caller.in_group(now, ticket), &filter, effects);
             })
         })
@@ -48,7 +48,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ListGroups
             response.groups.retain(|group| caller.may(Operation::Describe, Resource::group(&group.group_id)));
         }
         for group in response.groups.iter_mut().filter(|_| with_lag) {
-            if let Some(report) = lag::listed(&broker, &caller, &group.group_id) {
+            if let Some(report) = lag::listed(&broker.coordinators, &|topic| caller.may_describe(topic), &group.group_id) {
                 group.unknown_tags.push(GROUP_LAG, report);
             }
         }

@@ -1,7 +1,9 @@
 //! OffsetCommit (KIP-211, KIP-320, KIP-345, KIP-848; by topic id since version 10).
 
-use super::{ask_group, mismatch, places};
-use crate::broker::Broker;
+use super::ask_group;
+use super::mismatch;
+use super::places;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use metadata::MetadataImage;
@@ -18,13 +20,13 @@ use types::{ErrorCode, Uuid};
 /// From this version on topics come by id.
 const TOPIC_IDS_FROM: i16 = 10;
 
-pub(crate) fn handle(broker: &Broker, caller: &Caller, mut request: OffsetCommitRequest<'_>) -> Reply {
+pub fn handle(broker: &Broker, caller: &Caller, mut request: OffsetCommitRequest<'_>) -> Reply {
     if let Err(refusal) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
         return caller.refuse(&request, &refusal);
     }
     let mut unknown = Vec::new();
     let asked = std::mem::take(&mut request.topics);
-    request.topics = known_topics(caller, &broker.image(), caller.version() >= TOPIC_IDS_FROM, asked, &mut unknown);
+    request.topics = known_topics(caller, &broker.context.image(), caller.version() >= TOPIC_IDS_FROM, asked, &mut unknown);
     if request.topics.is_empty() {
         return caller.now(&OffsetCommitResponse { topics: merged(unknown), ..OffsetCommitResponse::default() });
     }

@@ -1,7 +1,9 @@
 //! OffsetDelete (KIP-496).
 
-use super::{ask_group, mismatch, places};
-use crate::broker::Broker;
+use super::ask_group;
+use super::mismatch;
+use super::places;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -13,14 +15,14 @@ use protocol::wire::Refusing;
 use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
-pub(crate) fn handle(broker: &Broker, caller: &Caller, mut request: OffsetDeleteRequest<'_>) -> Reply {
+pub fn handle(broker: &Broker, caller: &Caller, mut request: OffsetDeleteRequest<'_>) -> Reply {
     if request.group_id.is_empty() {
         return caller.refuse(&request, &Refusal::new(ErrorCode::InvalidGroupId, "a group has a name"));
     }
     if let Err(refusal) = caller.check(Operation::Delete, Resource::group(&request.group_id)) {
         return caller.refuse(&request, &refusal);
     }
-    let image = broker.image();
+    let image = broker.context.image();
     let mut unknown: Vec<OffsetDeleteResponseTopic<'static>> = Vec::new();
     request.topics.retain_mut(|topic| {
         let denied = caller.check(Operation::Read, Resource::topic(&topic.name)).err();

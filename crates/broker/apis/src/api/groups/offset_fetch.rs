@@ -3,11 +3,16 @@
 //! Consumers ask for stable offsets before they begin to read. Those are told only by a coordinator that has made sure
 //! that it has no successor.
 
-use super::{Outcome, mismatch, settled};
-use crate::broker::Broker;
-use crate::coordinators::{Answer, GroupCoordinator, Hosted};
+use super::Outcome;
+use super::mismatch;
+use super::settled;
+use crate::Broker;
+use coordinator_runtime::coordinators::Answer;
+use coordinator_runtime::coordinators::GroupCoordinator;
+use coordinator_runtime::coordinators::Hosted;
 use crate::request::caller::Caller;
-use crate::request::leadership::{self, Leadership};
+use crate::request::leadership;
+use crate::request::leadership::Leadership;
 use authorizer::{Operation, Resource};
 use group_coordinator::Groups;
 use metadata::MetadataImage;
@@ -40,7 +45,7 @@ struct Asked {
     leadership: Option<Leadership>,
 }
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: OffsetFetchRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: OffsetFetchRequest<'_>) -> Reply {
     let (require_stable, version) = (request.require_stable, caller.version());
     let asked: Vec<Asked> =
         groups_of(version, request).into_iter().map(|group| ask(broker, caller, group, require_stable)).collect();
@@ -55,7 +60,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: OffsetFetch
                 outcome = Err(Refusal::new(ErrorCode::NotCoordinator, "another node may coordinate the group by now"));
             }
             let is_asked_for_all = topics.is_empty() && unknown.is_empty();
-            let mut group = group_answer(&broker.image(), version, group_id, topics, unknown, outcome);
+            let mut group = group_answer(&broker.context.image(), version, group_id, topics, unknown, outcome);
             if is_asked_for_all {
                 group.topics.retain(|topic| caller.may(Operation::Describe, Resource::topic(&topic.name)));
             }
@@ -82,7 +87,7 @@ fn groups_of(version: i16, request: OffsetFetchRequest<'_>) -> Vec<OffsetFetchRe
 }
 
 fn ask(broker: &Broker, caller: &Caller, mut group: OffsetFetchRequestGroup<'_>, require_stable: bool) -> Asked {
-    let image = broker.image();
+    let image = broker.context.image();
     let mut unknown = Vec::new();
     if caller.version() >= TOPIC_IDS_FROM
         && let Some(topics) = &mut group.topics
@@ -117,7 +122,7 @@ fn ask(broker: &Broker, caller: &Caller, mut group: OffsetFetchRequestGroup<'_>,
         _ => None,
     };
     let answer = shard.and_then(|index| {
-        broker.groups.ask(index, |groups, now, ticket, effects| {
+        broker.coordinators.groups.ask(index, |groups, now, ticket, effects| {
             groups.fetch_offsets(caller.in_group(now, ticket), group, require_stable, effects);
         })
     });

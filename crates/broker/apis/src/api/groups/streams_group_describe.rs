@@ -1,8 +1,9 @@
 //! StreamsGroupDescribe (KIP-1071, KIP-1331).
 
-use super::describe::{Asked, describe};
+use super::describe::Asked;
+use super::describe::describe;
 use super::streams_protocol;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use group_coordinator::streams::Wanted;
 use network::Reply;
@@ -11,7 +12,7 @@ use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequ
 use protocol::messages::streams_group_describe_response::{DescribedGroup, StreamsGroupDescribeResponse};
 use std::sync::Arc;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &StreamsGroupDescribeRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &StreamsGroupDescribeRequest<'_>) -> Reply {
     if let Err(refusal) = streams_protocol(broker) {
         return caller.refuse(request, &refusal);
     }

@@ -1,10 +1,13 @@
 //! StreamsGroupHeartbeat (KIP-1071). The internal topics that an application lacks are made here, in the name of the
 //! member that asks.
 
-use super::{mismatch, settled, streams_protocol};
-use crate::api::topics::create_topics::{CREATE_TOPICS_VERSION, may_create};
-use crate::broker::Broker;
-use crate::coordinators::GroupCoordinator;
+use super::mismatch;
+use super::settled;
+use super::streams_protocol;
+use node_context::CREATE_TOPICS_VERSION;
+use crate::api::topics::create_topics::may_create;
+use crate::Broker;
+use coordinator_runtime::coordinators::GroupCoordinator;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use group_coordinator::streams::Heartbeat;
@@ -22,15 +25,15 @@ const CREATE_TIMEOUT_MS: i32 = 5_000;
 /// The status of a member whose application lacks internal topics.
 const MISSING_INTERNAL_TOPICS: i8 = 3;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &StreamsGroupHeartbeatRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &StreamsGroupHeartbeatRequest<'_>) -> Reply {
     if let Err(refusal) = streams_protocol(broker) {
         return caller.refuse(request, &refusal);
     }
     if let Err(refusal) = rights(caller, request) {
         return caller.refuse(request, &refusal);
     }
-    let asked = GroupCoordinator::shard_of(&broker.image(), &request.group_id).and_then(|index| {
-        broker.groups.ask(index, |groups, now, ticket, effects| {
+    let asked = GroupCoordinator::shard_of(&broker.context.image(), &request.group_id).and_then(|index| {
+        broker.coordinators.groups.ask(index, |groups, now, ticket, effects| {
             groups.streams_heartbeat(caller.in_group(now, ticket), request, effects);
         })
     });
@@ -81,7 +84,7 @@ async fn with_topics(broker: &Arc<Broker>, caller: &Caller, said: Heartbeat) -> 
 /// Makes these topics; says which could not be made.
 async fn make(broker: &Arc<Broker>, caller: &Caller, topics: Vec<CreatableTopic<'static>>) -> Option<String> {
     let request = CreateTopicsRequest { topics, ..CreateTopicsRequest::default() };
-    match broker.ask_controller(caller, CREATE_TIMEOUT_MS, CREATE_TOPICS_VERSION, &request).await {
+    match crate::api::forwarding::ask_controller(&broker.context, caller, CREATE_TIMEOUT_MS, CREATE_TOPICS_VERSION, &request).await {
         Ok(made) => failed(&made),
         Err(refusal) => {
             let first = request.topics.first().map_or("", |topic| &*topic.name);

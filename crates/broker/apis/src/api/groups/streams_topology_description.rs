@@ -3,8 +3,10 @@
 //! Kafka keeps them only where a plugin does. Here the group's coordinator does, in memory, and asks a member for them
 //! again when it has moved.
 
-use super::{ask_group, mismatch, streams_protocol};
-use crate::broker::Broker;
+use super::ask_group;
+use super::mismatch;
+use super::streams_protocol;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -12,7 +14,7 @@ use protocol::messages::streams_group_topology_description_update_request::Strea
 use protocol::messages::streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse;
 use protocol::wire::Refusing;
 
-pub(crate) fn handle(
+pub fn handle(
     broker: &Broker,
     caller: &Caller,
     request: &StreamsGroupTopologyDescriptionUpdateRequest<'_>,

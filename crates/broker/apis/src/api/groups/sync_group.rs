@@ -1,7 +1,8 @@
 //! SyncGroup (KIP-62, KIP-345, KIP-559).
 
-use super::{ask_group, mismatch};
-use crate::broker::Broker;
+use super::ask_group;
+use super::mismatch;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -13,7 +14,7 @@ use types::{ErrorCode, Refusal};
 /// From this version on a member says which protocol it takes the group to have (KIP-559).
 const PROTOCOL_REQUIRED_FROM: i16 = 5;
 
-pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &SyncGroupRequest<'_>) -> Reply {
+pub fn handle(broker: &Broker, caller: &Caller, request: &SyncGroupRequest<'_>) -> Reply {
     let is_vague = request.protocol_type.is_none() || request.protocol_name.is_none();
     if caller.version() >= PROTOCOL_REQUIRED_FROM && is_vague {
         let why = "protocol type and name must be given";

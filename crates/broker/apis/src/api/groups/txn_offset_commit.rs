@@ -1,10 +1,16 @@
 //! TxnOffsetCommit (KIP-98, KIP-447, KIP-890): offsets that count once a transaction is committed.
 
-use super::offset_commit::{known_topics, merged, with_code};
-use super::{mismatch, settled};
-use crate::api::transactions::membership::{Joining, is_moving, join};
-use crate::broker::Broker;
-use crate::coordinators::{GroupCoordinator, Hosted};
+use super::offset_commit::known_topics;
+use super::offset_commit::merged;
+use super::offset_commit::with_code;
+use super::mismatch;
+use super::settled;
+use crate::api::transactions::membership::Joining;
+use coordinator_runtime::coordinators::is_moving;
+use crate::api::transactions::membership::join;
+use crate::Broker;
+use coordinator_runtime::coordinators::GroupCoordinator;
+use coordinator_runtime::coordinators::Hosted;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Transaction;
@@ -28,7 +34,7 @@ const ADDS_SINCE: i16 = 5;
 /// From this version on clients know TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 4;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: TxnOffsetCommitRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: TxnOffsetCommitRequest<'_>) -> Reply {
     let rights = caller
         .check(Operation::Write, Resource::transactional_id(&request.transactional_id))
         .and_then(|()| caller.check(Operation::Read, Resource::group(&request.group_id)));
@@ -40,7 +46,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: TxnOffsetCo
     let mut unknown = Vec::new();
     let mut commit = as_commit(request);
     let asked = std::mem::take(&mut commit.topics);
-    commit.topics = known_topics(caller, &broker.image(), caller.version() >= TOPIC_IDS_FROM, asked, &mut unknown);
+    commit.topics = known_topics(caller, &broker.context.image(), caller.version() >= TOPIC_IDS_FROM, asked, &mut unknown);
     let (broker, caller, commit) = (Arc::clone(broker), caller.clone(), commit.into_owned());
     Reply::Later(Box::pin(async move {
         let mut topics = unknown;
@@ -63,23 +69,23 @@ async fn committed(
     producer: Transaction,
     commit: &OffsetCommitRequest<'_>,
 ) -> Result<group_coordinator::Reply, Refusal> {
-    let index = GroupCoordinator::shard_of(&broker.image(), &commit.group_id)?;
+    let index = GroupCoordinator::shard_of(&broker.context.image(), &commit.group_id)?;
     let moved = |refusal: Refusal| match refusal.code {
         ErrorCode::InvalidProducerEpoch => refusal,
         _ => Refusal::new(ErrorCode::NotCoordinator, refusal.message),
     };
-    let partition = broker.partition_by_name(Groups::TOPIC, index).map_err(moved)?;
+    let partition = broker.manager.partition_by_name(Groups::TOPIC, index).map_err(moved)?;
     let adds = caller.version() >= ADDS_SINCE;
     let new = partition.new_transaction(producer, adds).map_err(moved)?;
     if new.is_some() {
         let partitions = vec![(Groups::TOPIC.into(), index)];
         let joining = Joining { id, producer, partitions, adds };
-        let code = join(broker, &joining).await.first().copied().unwrap_or(ErrorCode::None);
+        let code = join(&broker.coordinators, &joining).await.first().copied().unwrap_or(ErrorCode::None);
         if code != ErrorCode::None {
             return Err(Refusal::new(code, "the transaction's coordinator refuses the group's offsets"));
         }
     }
-    let answer = broker.groups.ask_if(
+    let answer = broker.coordinators.groups.ask_if(
         index,
         |partition| partition.admit_transaction(producer, new),
         |groups, now, ticket, effects, ()| {

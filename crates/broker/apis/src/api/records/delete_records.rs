@@ -1,12 +1,13 @@
 //! DeleteRecords (KIP-107): moves a partition's log start offset up, answered once that is on the disks of all replicas
 //! in sync: the next leader would show the records again. Segments below it go with the next retention pass.
 
-use crate::broker::Broker;
-use crate::partitions::partition::{Partition, Signal};
+use crate::Broker;
+use partition::partition::Partition;
+use partition::partition::Signal;
 use crate::request::caller::Caller;
 use crate::request::changes;
 use crate::request::commits::Commits;
-use crate::request::timers::Timers;
+use network::Timers;
 use authorizer::{Operation, Resource};
 use network::Reply;
 use protocol::messages::delete_records_request::{DeleteRecordsRequest, DeleteRecordsTopic};
@@ -31,7 +32,7 @@ struct Wanted {
     index: usize,
 }
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: DeleteRecordsRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: DeleteRecordsRequest<'_>) -> Reply {
     let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
     Reply::Later(Box::pin(async move {
         let mut commits = commits(&broker, &request);
@@ -54,7 +55,7 @@ fn commits(broker: &Broker, request: &DeleteRecordsRequest<'_>) -> Commits {
     let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
     for (topic, one) in all {
         // An error of the partition is told when its start is to be moved.
-        if let Ok(partition) = broker.partition_by_name(topic, one.partition_index)
+        if let Ok(partition) = broker.manager.partition_by_name(topic, one.partition_index)
             && (one.offset == HIGH_WATERMARK || one.offset > partition.high_watermark().0)
         {
             commits.add(partition);
@@ -139,7 +140,7 @@ async fn keep_own_starts(broker: &Broker, wanted: &[Wanted]) -> Vec<ErrorCode> {
     let mut open: Vec<(usize, usize)> = wanted.iter().map(|one| one.partition.dir()).enumerate().collect();
     while !open.is_empty() {
         let dirs: BTreeSet<usize> = open.iter().map(|(_, dir)| *dir).collect();
-        let kept: Vec<_> = dirs.into_iter().map(|dir| (dir, broker.log_dirs[dir].flusher.want_log_starts())).collect();
+        let kept: Vec<_> = dirs.into_iter().map(|dir| (dir, broker.manager.log_dirs[dir].flusher.want_log_starts())).collect();
         let mut is_kept = BTreeMap::new();
         for (dir, kept) in kept {
             // The request's timeout is for the other replicas; this is the leader's own work, which Kafka does at once.
@@ -180,8 +181,8 @@ fn want_start(
     (index, offset): (i32, i64),
 ) -> Result<(Arc<Partition>, Offset), Refusal> {
     caller.check(Operation::Delete, Resource::topic(topic))?;
-    let partition = broker.partition_by_name(topic, index)?;
-    if broker.is_internal(topic) || topic == remote_log::METADATA_TOPIC {
+    let partition = broker.manager.partition_by_name(topic, index)?;
+    if broker.context.is_internal(topic) || topic == remote_log::METADATA_TOPIC {
         return Err(Refusal::new(
             ErrorCode::InvalidTopicException,
             format!("records of internal topic {topic} cannot be deleted"),

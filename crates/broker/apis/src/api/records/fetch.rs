@@ -1,12 +1,16 @@
 //! Fetch (KIP-74, KIP-227, KIP-320, KIP-516): expands the session, bounds each read by the high watermark or the last
 //! stable offset, and hands file slices, not bytes, to the connection. Waits for `min_bytes` at its partitions.
 
-use crate::broker::Broker;
-use crate::partitions::partition::{Event, Partition, ReadOutcome, ReadRequest, Signal};
-use crate::replicas::Side;
+use crate::Broker;
+use partition::partition::Event;
+use partition::partition::Partition;
+use partition::partition::ReadOutcome;
+use partition::partition::ReadRequest;
+use partition::partition::Signal;
+use replica_fetcher::Side;
 use crate::request::caller::Caller;
 use crate::request::commits::COMMIT_WAIT_MS_MAX;
-use crate::request::timers::Timers;
+use network::Timers;
 use network::Reply;
 use protocol::messages::fetch_request::FetchRequest;
 use replication::SessionTopic;
@@ -18,10 +22,10 @@ mod plan;
 mod respond;
 mod tiered;
 
-pub(crate) use followers::FollowerFetches;
+pub use followers::FollowerFetches;
 use plan::{Place, Plan, Target};
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
     if let Err(reason) = crate::api::check_named(named) {
         return Reply::Close(reason);
@@ -43,7 +47,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
             Err(reason) => Reply::Close(reason),
         };
     }
-    let deadline = broker.clock.monotonic().plus_millis(i64::from(plan.max_wait_ms));
+    let deadline = broker.context.clock.monotonic().plus_millis(i64::from(plan.max_wait_ms));
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     let signal = Arc::new(Signal::default());
     // Now, and not in the future: a nudge may be the next frame that was read.
@@ -121,10 +125,10 @@ fn read_one(
     nothing_yet: bool,
 ) -> Result<ReadOutcome, Refusal> {
     let partition = target.partition.as_ref().map_err(Clone::clone)?;
-    let now = broker.clock.monotonic();
+    let now = broker.context.clock.monotonic();
     let throttle = &broker.replicas.throttle;
     let waits = plan.follower.and_then(|follower| {
-        throttle.wait(Side::Leader, &broker.quorum.borrowed_image(), &partition.tp, follower.node, now)
+        throttle.wait(Side::Leader, &broker.context.quorum.borrowed_image(), &partition.tp, follower.node, now)
     });
     let is_held_back = waits.is_some_and(|wait| !wait.is_zero());
     let read = partition.read(&ReadRequest {
@@ -150,17 +154,17 @@ fn read_one(
     if read.may_join
         && let SessionTopic::Id(id) = target.key.0
     {
-        let lag_max_ms = broker.config.number("replica.lag.time.max.ms");
-        broker.replicas.in_sync.look((id, target.key.1), partition, &broker.quorum.borrowed_image(), now, lag_max_ms);
+        let lag_max_ms = broker.context.config.number("replica.lag.time.max.ms");
+        broker.replicas.in_sync.look((id, target.key.1), partition, &broker.context.quorum.borrowed_image(), now, lag_max_ms);
     }
     Ok(read)
 }
 
 /// The replica in the consumer's rack that it should read from; `None` when this one is as near as any.
 fn nearer(broker: &Broker, partition: &Partition, place: &Place, offset: Offset) -> Option<NodeId> {
-    let image = broker.quorum.borrowed_image();
+    let image = broker.context.quorum.borrowed_image();
     let is_there = |node: &NodeId| image.broker(*node).is_some_and(|other| place.has(other));
-    if is_there(&broker.node_id) {
+    if is_there(&broker.context.node_id) {
         return None;
     }
     partition.readable_from(offset).into_iter().find(is_there)
@@ -173,7 +177,7 @@ async fn wait_for_bytes(
     signal: &Arc<Signal>,
     deadline: Monotonic,
 ) -> Attempt {
-    let sync_deadline = broker.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
+    let sync_deadline = broker.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
     let watch = Watch { plan, signal };
     let is_follower = watch.plan.follower.is_some();
     let event = if is_follower { Event::Appended } else { Event::Visible };
@@ -187,7 +191,7 @@ async fn wait_for_bytes(
             return attempt;
         }
         let until = if attempt.waits_for_sync() { deadline.max(sync_deadline) } else { deadline };
-        if !broker.wait(timers, signal, until).await {
+        if !broker.manager.wait(timers, signal, until).await {
             return Attempt::run(broker, watch.plan);
         }
     }

@@ -1,12 +1,15 @@
 //! ListOffsets (KIP-79, KIP-734, KIP-1005, KIP-1023): offsets by special timestamp, or the first record at or after a
 //! time.
 
-use crate::broker::{Broker, broker_config};
-use crate::lag;
-use crate::partitions::partition::{FoundOffset, Isolation, Partition};
+use crate::Broker;
+use node_context::broker_config;
+use coordinator_runtime::lag;
+use partition::partition::FoundOffset;
+use partition::partition::Isolation;
+use partition::partition::Partition;
 use crate::request::caller::Caller;
 use crate::request::commits::Commits;
-use crate::request::pace::Pace;
+use node_context::Pace;
 use authorizer::{Operation, Resource};
 use network::Reply;
 use protocol::extension::GROUP_LAG;
@@ -34,7 +37,7 @@ mod special {
 const CONSUMER: i32 = -1;
 const READ_COMMITTED: i8 = 1;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: ListOffsetsRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: ListOffsetsRequest<'_>) -> Reply {
     let mut commits = commits(broker, &request);
     if look_ups(&request) > 1 || !commits.is_empty() || searches_tiers(broker, &request) {
         let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
@@ -70,7 +73,7 @@ fn commits(broker: &Broker, request: &ListOffsetsRequest<'_>) -> Commits {
     let about_the_end = |timestamp| matches!(timestamp, special::LATEST | special::MAX_TIMESTAMP | 0..);
     for (topic, one) in all.filter(|(_, one)| about_the_end(one.timestamp)) {
         // An error of the partition is told by its look-up.
-        if let Ok(partition) = broker.partition_by_name(topic, one.partition_index) {
+        if let Ok(partition) = broker.manager.partition_by_name(topic, one.partition_index) {
             commits.add(partition);
         }
     }
@@ -91,7 +94,7 @@ fn searches_tiers(broker: &Broker, request: &ListOffsetsRequest<'_>) -> bool {
     let mut all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
     broker.tiers.is_some()
         && all.any(|(topic, one)| {
-            let partition = broker.partition_by_name(topic, one.partition_index);
+            let partition = broker.manager.partition_by_name(topic, one.partition_index);
             one.timestamp >= 0 && partition.is_ok_and(|partition| partition.begins_in_tiers())
         })
 }
@@ -103,7 +106,7 @@ async fn in_turns<'a>(
     request: &'a ListOffsetsRequest<'_>,
     commits: &'a Commits,
 ) -> ListOffsetsResponse<'a> {
-    let (mut asked, mut pace) = (Asked::of(request, commits), Pace::new(&broker.clock));
+    let (mut asked, mut pace) = (Asked::of(request, commits), Pace::new(&broker.context.clock));
     let mut topics = Vec::new();
     for topic in &request.topics {
         let mut partitions = Vec::new();
@@ -139,12 +142,12 @@ async fn find_in_tiers(
     let Some(tiers) = broker.tiers.as_ref().filter(|_| one.timestamp >= 0) else { return Ok(None) };
     // Any refusal is told by the answer itself.
     let is_allowed = caller.check(Operation::Describe, Resource::topic(topic)).is_ok();
-    let partition = broker.partition_by_name(topic, one.partition_index);
+    let partition = broker.manager.partition_by_name(topic, one.partition_index);
     let Some(partition) = partition.ok().filter(|partition| is_allowed && partition.begins_in_tiers()) else {
         return Ok(None);
     };
-    let search = tiers.begin_search(broker.key_of(&partition.tp)?, partition, Timestamp(one.timestamp))?;
-    let wait = broker_config(&broker.config, &broker.quorum.borrowed_image(), "remote.list.offsets.request.timeout.ms");
+    let search = tiers.begin_search(broker.context.key_of(&partition.tp)?, partition, Timestamp(one.timestamp))?;
+    let wait = broker_config(&broker.context.config, &broker.context.quorum.borrowed_image(), "remote.list.offsets.request.timeout.ms");
     let wait = Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(30_000));
     match caller.timers().within(wait, search).await {
         Some(Ok(found)) => found,
@@ -209,7 +212,7 @@ impl<'a> Asked<'a> {
             return Err(Refusal::new(ErrorCode::UnsupportedVersion, why));
         }
         caller.check(Operation::Describe, Resource::topic(topic))?;
-        let partition = broker.partition_by_name(topic, wanted.partition_index)?;
+        let partition = broker.manager.partition_by_name(topic, wanted.partition_index)?;
         self.commits.check(&partition)?;
         let epoch = LeaderEpoch(wanted.current_leader_epoch);
         if let Some(found) = self.in_tiers.clone()? {
@@ -225,7 +228,7 @@ fn what_is_left(broker: &Broker, caller: &Caller, topic: &str, wanted: &ListOffs
         return UnknownTags::default();
     }
     let question = wanted.unknown_tags.get(GROUP_LAG).and_then(consumer_lag::Question::decode);
-    let partition = broker.partition_by_name(topic, wanted.partition_index).ok();
+    let partition = broker.manager.partition_by_name(topic, wanted.partition_index).ok();
     let answer = question.zip(partition).and_then(|(question, partition)| lag::answer(&partition, &question).ok());
     answer.map_or_else(UnknownTags::default, |answer| UnknownTags::with(GROUP_LAG, answer.encode()))
 }

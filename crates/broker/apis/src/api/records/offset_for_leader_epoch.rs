@@ -1,7 +1,7 @@
 //! OffsetForLeaderEpoch (KIP-101, KIP-320): where an epoch ended in this log, so that a client or follower finds where
 //! it diverged.
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -12,7 +12,7 @@ use protocol::messages::offset_for_leader_epoch_response::{
 use std::borrow::Cow;
 use types::{LeaderEpoch, Offset, Refusal};
 
-pub(crate) fn handle(broker: &Broker, caller: &Caller, request: &OffsetForLeaderEpochRequest<'_>) -> Reply {
+pub fn handle(broker: &Broker, caller: &Caller, request: &OffsetForLeaderEpochRequest<'_>) -> Reply {
     // Followers ask for everything, too.
     let is_node = caller.may(Operation::ClusterAction, Resource::CLUSTER);
     let check = |topic: &str| match is_node {
@@ -33,7 +33,7 @@ fn find(
     topic: &str,
     asked: &OffsetForLeaderPartition,
 ) -> Result<Option<(LeaderEpoch, Offset)>, Refusal> {
-    let partition = broker.partition_by_name(topic, asked.partition)?;
+    let partition = broker.manager.partition_by_name(topic, asked.partition)?;
     partition.epoch_end(LeaderEpoch(asked.current_leader_epoch), LeaderEpoch(asked.leader_epoch))
 }
 

@@ -1,16 +1,29 @@
-//! Produce (KIP-98, KIP-467, KIP-516): validates each batch while its bytes are in cache, appends it under its
-//! partition's lock, and answers when it is written (acks=1) or when the high watermark has passed it (acks=all).
-//! Small batches that arrive together for one partition share a write.
+//! Produce (KIP-98, KIP-467, KIP-516).
+//!
+//! Each batch of a request goes through these steps once, carried by a [`Target`]:
+//!
+//! 1. Authorize its topic and find its partition.
+//! 2. If it starts a transaction in that partition, verify that with the coordinator (`transactions`).
+//! 3. If its topic requires schemas, check the schema IDs of its records (`schemas`).
+//! 4. Validate it while its bytes are in the CPU cache, and append it under the partition's lock.
+//!
+//! The response is sent when the batch is written (acks=1), or when the high watermark has passed it (acks=all).
 
 mod schemas;
 mod transactions;
 
-use crate::broker::Broker;
-use crate::partitions::partition::{CommitGroup, Partition, Signal, Written};
+use crate::Broker;
+use partition::partition::CommitGroup;
+use partition::partition::Partition;
+use partition::partition::Signal;
+use partition::partition::Written;
 use crate::request::caller::Caller;
-use crate::request::timers::Timers;
+use network::Timers;
 use authorizer::{Operation, Resource};
+use coordinator_core::Transaction;
 use network::Reply;
+use node_context::NodeContext;
+use partition::ReplicaManager;
 use partition_log::NewTransaction;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{
@@ -19,11 +32,9 @@ use protocol::messages::produce_response::{
 };
 use protocol::wire::Records;
 use record::{DECOMPRESSED_BATCH_BYTES_MAX, ProducePolicy};
-use schemas::{Check, Refused};
 use std::borrow::Cow;
 use std::sync::Arc;
 use std::task::Poll;
-use transactions::{Beginning, Settled};
 use types::{Awaited, ErrorCode, Monotonic, Offset, Refusal};
 
 /// The first version whose batches may be zstd (KIP-110).
@@ -32,6 +43,8 @@ const ZSTD_SINCE: i16 = 7;
 const TOPIC_IDS_SINCE: i16 = 13;
 /// The first version that names leaders with their addresses.
 const LEADERS_SINCE: i16 = 10;
+/// The client id under which Kafka's own tools may write to internal topics.
+const ADMIN_CLIENT_ID: &str = "__admin_client";
 const ACKS_ALL: i16 = -1;
 /// Where a batch says its format.
 const MAGIC_AT: usize = 16;
@@ -53,82 +66,102 @@ struct PendingAck {
     index: usize,
 }
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceRequest<'_>) -> Reply {
-    let mut batches = request.topic_data.iter().flat_map(|topic| &topic.partition_data);
-    if !broker.partitions.want_schemas() && batches.all(|data| attributes(data) & TRANSACTIONAL == 0) {
-        return produce(broker, caller, request, (const { &Settled::new() }, const { &Refused::new() }));
-    }
-    let mut check = Check::of(broker, caller, request);
-    match Beginning::of(broker, caller, request) {
-        Ok(beginning) if beginning.is_settled() && check.is_settled() => {
-            produce(broker, caller, request, (&beginning.settled, &check.refused))
-        }
-        Ok(mut beginning) => {
-            let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.clone().into_owned());
-            Reply::Undecided(Box::pin(async move {
-                beginning.ask(&broker, &caller).await;
-                check.settle(&broker, &caller, &request).await;
-                produce(&broker, &caller, &request, (&beginning.settled, &check.refused))
-            }))
-        }
-        Err(refusal) => {
-            let all = request.topic_data.iter().enumerate();
-            let all = all.flat_map(|(at, topic)| (0..topic.partition_data.len()).map(move |index| (at, index)));
-            let none = all.map(|place| (place, Err(refusal.clone()))).collect();
-            produce(broker, caller, request, (&none, &Refused::default()))
-        }
-    }
+/// The destination of one batch, and what the steps before the append have found out about the batch.
+struct Target {
+    partition: Arc<Partition>,
+    /// Set if the batch is the first of its transaction in this partition.
+    new_transaction: Option<NewTransaction>,
+    /// Set until the coordinator has confirmed that this transaction includes the partition.
+    unverified: Option<Transaction>,
+    /// Set if a record names a schema that is not registered for the topic.
+    schema_error: Option<Box<record::Rejection>>,
 }
 
-/// Appends the batches of a request, but for those that are refused for their transactions or their schemas.
-fn produce(
-    broker: &Arc<Broker>,
+/// A batch's target, or the reason why the batch is not appended. Slices of these are in request order.
+type Resolved = Result<Target, ProduceError>;
+
+pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ProduceRequest<'_>) -> Reply {
+    let manager = &broker.manager;
+    if !manager.partitions.want_schemas() && batches(request).all(|data| attributes(data) & TRANSACTIONAL == 0) {
+        return append_all(manager, caller, request, &mut resolve(manager, caller, request));
+    }
+    if let Err(refusal) = transactions::authorize(caller, request) {
+        return append_all(manager, caller, request, &mut batches(request).map(|_| Err(refusal.clone().into())));
+    }
+    let mut targets: Vec<Resolved> = resolve(manager, caller, request).collect();
+    transactions::find_new(&broker.context, caller, request, &mut targets);
+    schemas::check(broker, caller, request, &mut targets);
+    if targets.iter().flatten().all(|target| target.unverified.is_none() && target.schema_error.is_none()) {
+        return append_all(manager, caller, request, &mut targets.into_iter());
+    }
+    let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.clone().into_owned());
+    Reply::Undecided(Box::pin(async move {
+        transactions::verify(&broker.coordinators, &caller, &request, &mut targets).await;
+        schemas::check_again(&broker, &caller, &request, &mut targets).await;
+        append_all(&broker.manager, &caller, &request, &mut targets.into_iter())
+    }))
+}
+
+fn batches<'r, 'b>(request: &'r ProduceRequest<'b>) -> impl Iterator<Item = &'r PartitionProduceData<'b>> {
+    request.topic_data.iter().flat_map(|topic| &topic.partition_data)
+}
+
+/// Authorizes each topic, and finds the partition of each batch.
+fn resolve<'r>(
+    manager: &'r ReplicaManager,
+    caller: &'r Caller,
+    request: &'r ProduceRequest<'_>,
+) -> impl Iterator<Item = Resolved> + 'r {
+    request.topic_data.iter().filter(|topic| !topic.partition_data.is_empty()).flat_map(move |topic| {
+        let allowed = check_acks(request.acks).and_then(|()| authorize_topic(&manager.context, caller, topic));
+        topic.partition_data.iter().map(move |data| {
+            allowed.clone()?;
+            let partition = find_partition(manager, caller, topic, data.index)?;
+            Ok(Target { partition, new_transaction: None, unverified: None, schema_error: None })
+        })
+    })
+}
+
+/// Appends each batch to its target, and responds.
+fn append_all(
+    manager: &Arc<ReplicaManager>,
     caller: &Caller,
     request: &ProduceRequest<'_>,
-    (transactions, schemas): (&Settled, &Refused),
+    targets: &mut dyn Iterator<Item = Resolved>,
 ) -> Reply {
-    let mut pending = Vec::new();
-    let mut unwritten = None;
+    let (mut pending, mut unwritten, mut failed) = (Vec::new(), None, None);
     let mut response = ProduceResponse::default();
-    let mut failed = None;
-    // A request may carry a thousand batches of a few KB each, and the whole of it is one turn of the loop.
+    // A request may carry a thousand batches, and all of them are handled in one iteration of the event loop.
     let mut decompressed_left = DECOMPRESSED_BATCH_BYTES_MAX;
-    for (at, topic) in request.topic_data.iter().enumerate().filter(|(_, topic)| !topic.partition_data.is_empty()) {
-        let topic_index = response.responses.len();
-        let mut answers = Vec::with_capacity(topic.partition_data.len());
-        for (index, data) in topic.partition_data.iter().enumerate() {
-            let new = transactions.get(&(at, index)).cloned().transpose().map(Option::flatten);
-            let outcome = match (new, schemas.get(&(at, index))) {
-                (Err(refusal), _) => Err(refusal.into()),
-                (Ok(_), Some(rejection)) => Err(rejection.clone().into()),
-                (Ok(new), None) => produce_one(broker, caller, request, (topic, data, new), &mut decompressed_left),
-            };
-            match &outcome {
-                Ok(Produced { partition, written }) if written.is_buffered && request.acks == 1 => {
-                    unwritten = Some(Arc::clone(partition));
+    for topic in request.topic_data.iter().filter(|topic| !topic.partition_data.is_empty()) {
+        let mut partition_responses = Vec::with_capacity(topic.partition_data.len());
+        for (data, target) in topic.partition_data.iter().zip(&mut *targets) {
+            let (context, left) = (&manager.context, &mut decompressed_left);
+            match target.and_then(|target| append(context, caller, request, data, target, left)) {
+                Ok(Produced { partition, written }) => {
+                    if written.is_buffered && request.acks == 1 {
+                        unwritten = Some(partition);
+                    } else if let (Some(awaited), ACKS_ALL) = (written.awaited, request.acks) {
+                        let (topic, index) = (response.responses.len(), partition_responses.len());
+                        pending.push(PendingAck { partition, awaited, is_queued: written.is_queued, topic, index });
+                    }
+                    partition_responses.push(appended_response(data.index, &written));
                 }
-                Ok(_) => {}
-                Err(error) => failed = Some(error.refusal.clone()),
+                Err(error) => {
+                    failed = Some(error.refusal.clone());
+                    partition_responses.push(error.into_response(data.index, caller.version()));
+                }
             }
-            let (answer, wait) = partition_answer(data.index, outcome, caller.version());
-            if let (Some((partition, awaited, is_queued)), ACKS_ALL) = (wait, request.acks) {
-                pending.push(PendingAck { partition, awaited, is_queued, topic: topic_index, index });
-            }
-            answers.push(answer);
         }
-        response.responses.push(TopicProduceResponse {
-            name: Cow::Borrowed(&topic.name),
-            topic_id: topic.topic_id,
-            partition_responses: answers,
-            ..TopicProduceResponse::default()
-        });
+        let (name, topic_id) = (Cow::Borrowed(&*topic.name), topic.topic_id);
+        response.responses.push(TopicProduceResponse { name, topic_id, partition_responses, ..Default::default() });
     }
     if failed.is_some() && caller.version() >= LEADERS_SINCE {
-        response.node_endpoints = leaders(broker, caller, &response);
+        response.node_endpoints = leaders(&manager.context, caller, &response);
     }
     match unwritten {
         Some(partition) => answer_when_written(caller, response, partition),
-        None => answer(broker, caller, request, response, pending, failed),
+        None => answer(manager, caller, request, response, pending, failed),
     }
 }
 
@@ -152,10 +185,10 @@ fn refuse(answer: &mut PartitionProduceResponse<'_>, refusal: Refusal) {
 }
 
 /// Where the leaders are that the answer names, so that the client need not ask (KIP-951).
-fn leaders(broker: &Broker, caller: &Caller, response: &ProduceResponse<'_>) -> Vec<NodeEndpoint<'static>> {
+fn leaders(context: &NodeContext, caller: &Caller, response: &ProduceResponse<'_>) -> Vec<NodeEndpoint<'static>> {
     let answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
     let named = answers.map(|answer| answer.current_leader.leader_id).filter(|leader| *leader >= 0).collect();
-    let endpoints = broker.endpoints_of(caller.listener(), &named).into_iter();
+    let endpoints = context.endpoints_of(caller.listener(), &named).into_iter();
     endpoints
         .map(|endpoint| NodeEndpoint {
             node_id: endpoint.node.0,
@@ -168,7 +201,7 @@ fn leaders(broker: &Broker, caller: &Caller, response: &ProduceResponse<'_>) -> 
 }
 
 fn answer(
-    broker: &Arc<Broker>,
+    manager: &Arc<ReplicaManager>,
     caller: &Caller,
     request: &ProduceRequest<'_>,
     response: ProduceResponse<'_>,
@@ -186,8 +219,8 @@ fn answer(
     if pending.is_empty() {
         return caller.now(&response);
     }
-    let deadline = broker.clock.monotonic().plus_millis(i64::from(request.timeout_ms));
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let deadline = manager.context.clock.monotonic().plus_millis(i64::from(request.timeout_ms));
+    let (manager, caller) = (Arc::clone(manager), caller.clone());
     let mut response = response.into_owned();
     let (signal, mut refused) = (Arc::new(Signal::default()), Vec::new());
     let open = join(pending, &signal, &mut refused);
@@ -196,7 +229,7 @@ fn answer(
             until_polled_again(&caller).await;
         }
         if !signal.is_fulfilled() {
-            wait_for_acks(&broker, caller.timers(), open, &signal, deadline, &mut refused).await;
+            wait_for_acks(&manager, caller.timers(), open, &signal, deadline, &mut refused).await;
         }
         for (ack, refusal) in refused {
             refuse(&mut response.responses[ack.topic].partition_responses[ack.index], refusal);
@@ -241,7 +274,7 @@ async fn until_polled_again(caller: &Caller) {
 
 /// Waits until every batch is committed or `deadline`; adds those that were not to `refused`.
 async fn wait_for_acks(
-    broker: &Broker,
+    manager: &ReplicaManager,
     timers: &Timers,
     mut open: Vec<PendingAck>,
     signal: &Arc<Signal>,
@@ -249,7 +282,7 @@ async fn wait_for_acks(
     refused: &mut Vec<(PendingAck, Refusal)>,
 ) {
     while !open.is_empty() {
-        if !broker.wait(timers, signal, deadline).await {
+        if !manager.wait(timers, signal, deadline).await {
             refused.extend(open.into_iter().filter_map(|ack| too_late(ack, signal)));
             return;
         }
@@ -298,26 +331,41 @@ impl From<Refusal> for ProduceError {
     }
 }
 
-/// Whether the caller may write to a topic, before anything is said of its partitions.
-fn may_write(broker: &Broker, caller: &Caller, topic: &TopicProduceData<'_>) -> Result<(), Refusal> {
+fn check_acks(acks: i16) -> Result<(), Refusal> {
+    if (-1..=1).contains(&acks) {
+        return Ok(());
+    }
+    Err(Refusal::new(ErrorCode::InvalidRequiredAcks, format!("acks={acks} is not one of -1 (all), 0 and 1")))
+}
+
+/// Checks the WRITE permission. This comes first, so that no other error reveals anything about the topic.
+fn authorize_topic(context: &NodeContext, caller: &Caller, topic: &TopicProduceData<'_>) -> Result<(), Refusal> {
     if caller.version() >= TOPIC_IDS_SINCE {
-        caller.check_topic_id(Operation::Write, &broker.quorum.borrowed_image(), topic.topic_id)
+        caller.check_topic_id(Operation::Write, &context.quorum.borrowed_image(), topic.topic_id)
     } else {
         caller.check(Operation::Write, Resource::topic(&topic.name))
     }
 }
 
-fn find(
-    broker: &Broker,
+fn find_partition(
+    manager: &ReplicaManager,
     caller: &Caller,
     topic: &TopicProduceData<'_>,
-    data: &PartitionProduceData<'_>,
-) -> Result<Arc<Partition>, Refusal> {
-    if caller.version() >= TOPIC_IDS_SINCE {
-        broker.partition_by_id(topic.topic_id, data.index)
-    } else {
-        broker.partition_by_name(&topic.name, data.index)
+    index: i32,
+) -> Result<Arc<Partition>, ProduceError> {
+    let found = match caller.version() >= TOPIC_IDS_SINCE {
+        true => manager.partition_by_id(topic.topic_id, index),
+        false => manager.partition_by_name(&topic.name, index),
+    };
+    let partition = found.map_err(|refusal| {
+        let leader = moved(&refusal).then(|| manager.context.leader_of(topic.topic_id, &topic.name, index)).flatten();
+        ProduceError { leader: leader.map(|(leader, epoch)| (leader.0, epoch.0)), ..ProduceError::from(refusal) }
+    })?;
+    if manager.context.is_internal(&partition.tp.topic) && caller.client_id() != ADMIN_CLIENT_ID {
+        let message = format!("topic {} is internal: only the brokers write to it", partition.tp.topic);
+        return Err(Refusal::new(ErrorCode::InvalidTopicException, message).into());
     }
+    Ok(partition)
 }
 
 impl From<record::Rejection> for ProduceError {
@@ -332,25 +380,18 @@ struct Produced {
     written: Written,
 }
 
-fn produce_one(
-    broker: &Broker,
+fn append(
+    context: &NodeContext,
     caller: &Caller,
     request: &ProduceRequest<'_>,
-    (topic, data, new): (&TopicProduceData<'_>, &PartitionProduceData<'_>, Option<NewTransaction>),
+    data: &PartitionProduceData<'_>,
+    target: Target,
     decompressed_left: &mut usize,
 ) -> Result<Produced, ProduceError> {
-    if !(-1..=1).contains(&request.acks) {
-        let why = format!("acks={} is not one of -1 (all), 0 and 1", request.acks);
-        return Err(Refusal::new(ErrorCode::InvalidRequiredAcks, why).into());
-    }
-    may_write(broker, caller, topic)?;
-    let partition = find(broker, caller, topic, data).map_err(|refusal| {
-        let leader = moved(&refusal).then(|| broker.leader_of(topic.topic_id, &topic.name, data.index)).flatten();
-        ProduceError { leader: leader.map(|(leader, epoch)| (leader.0, epoch.0)), ..ProduceError::from(refusal) }
-    })?;
-    if broker.is_internal(&partition.tp.topic) && caller.client_id() != crate::broker::ADMIN_CLIENT_ID {
-        let why = format!("topic {} is internal: only the brokers write to it", partition.tp.topic);
-        return Err(Refusal::new(ErrorCode::InvalidTopicException, why).into());
+    let Target { partition, new_transaction: new, unverified, schema_error } = target;
+    debug_assert!(unverified.is_none(), "transactions are verified before the append");
+    if let Some(rejection) = schema_error {
+        return Err((*rejection).into());
     }
     let bytes = match &data.records {
         Records::Bytes(bytes) if !bytes.is_empty() => bytes,
@@ -362,7 +403,7 @@ fn produce_one(
             .into());
         }
     };
-    let policy = partition.produce_policy(broker.clock.wall());
+    let policy = partition.produce_policy(context.clock.wall());
     let policy = ProducePolicy { decompressed_total_max: *decompressed_left, ..policy };
     let mut scratch = caller.scratch();
     // The codec that the producer sent counts, not the topic's: an old producer may write to a topic that is kept in
@@ -374,7 +415,7 @@ fn produce_one(
     let validated = record::validate(bytes, &policy, &mut scratch);
     *decompressed_left = decompressed_left.saturating_sub(scratch.take_decompressed());
     let batch = validated.map_err(|rejection| rejected(rejection, bytes, &partition))?;
-    let is_only_batch = request.topic_data.len() == 1 && topic.partition_data.len() == 1;
+    let is_only_batch = matches!(&request.topic_data[..], [topic] if topic.partition_data.len() == 1);
     let written = match request.acks == 1 && is_only_batch && caller.expects_more_for(&partition) {
         true => partition.append_followed(&batch, new, policy.now),
         false => partition.append_produced(&batch, request.acks, new, policy.now),
@@ -382,8 +423,8 @@ fn produce_one(
     match written {
         Ok(written) => {
             let (len, records) = (bytes.len() as u64, u64::from(batch.record_count().unsigned_abs()));
-            broker.metrics.produced_bytes.add(len);
-            broker.metrics.produced_records.add(records);
+            context.metrics.produced_bytes.add(len);
+            context.metrics.produced_records.add(records);
             partition.traffic.produced_batches.add(1);
             partition.traffic.produced_bytes.add(len);
             partition.traffic.produced_records.add(records);
@@ -416,42 +457,33 @@ fn rejected(rejection: record::Rejection, bytes: &[u8], partition: &Partition) -
     }
 }
 
-type Wait = Option<(Arc<Partition>, Awaited, bool)>;
+fn appended_response(index: i32, Written { appended, .. }: &Written) -> PartitionProduceResponse<'static> {
+    PartitionProduceResponse {
+        index,
+        base_offset: appended.first_offset.0,
+        log_append_time_ms: appended.log_append_time.0,
+        log_start_offset: appended.log_start_offset.0,
+        ..PartitionProduceResponse::default()
+    }
+}
 
-fn partition_answer(
-    index: i32,
-    outcome: Result<Produced, ProduceError>,
-    version: i16,
-) -> (PartitionProduceResponse<'static>, Wait) {
-    match outcome {
-        Ok(Produced { partition, written: Written { appended, awaited, is_queued, .. } }) => {
-            let answer = PartitionProduceResponse {
-                index,
-                base_offset: appended.first_offset.0,
-                log_append_time_ms: appended.log_append_time.0,
-                log_start_offset: appended.log_start_offset.0,
-                ..PartitionProduceResponse::default()
-            };
-            (answer, awaited.map(|awaited| (partition, awaited, is_queued)))
-        }
-        Err(error) => {
-            let record_errors = error.record_errors.into_iter().map(|(index, message)| BatchIndexAndErrorMessage {
-                batch_index: i32::try_from(index).unwrap_or(i32::MAX),
-                batch_index_error_message: Some(Cow::Owned(message)),
-                ..BatchIndexAndErrorMessage::default()
-            });
-            let (leader_id, leader_epoch) = error.leader.filter(|_| version >= LEADERS_SINCE).unwrap_or((-1, -1));
-            let answer = PartitionProduceResponse {
-                index,
-                error_code: error.refusal.code.code(),
-                base_offset: -1,
-                log_start_offset: error.log_start_offset.0,
-                record_errors: record_errors.collect(),
-                error_message: Some(error.refusal.message),
-                current_leader: LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() },
-                ..PartitionProduceResponse::default()
-            };
-            (answer, None)
+impl ProduceError {
+    fn into_response(self, index: i32, version: i16) -> PartitionProduceResponse<'static> {
+        let record_errors = self.record_errors.into_iter().map(|(index, message)| BatchIndexAndErrorMessage {
+            batch_index: i32::try_from(index).unwrap_or(i32::MAX),
+            batch_index_error_message: Some(Cow::Owned(message)),
+            ..BatchIndexAndErrorMessage::default()
+        });
+        let (leader_id, leader_epoch) = self.leader.filter(|_| version >= LEADERS_SINCE).unwrap_or((-1, -1));
+        PartitionProduceResponse {
+            index,
+            error_code: self.refusal.code.code(),
+            base_offset: -1,
+            log_start_offset: self.log_start_offset.0,
+            record_errors: record_errors.collect(),
+            error_message: Some(self.refusal.message),
+            current_leader: LeaderIdAndEpoch { leader_id, leader_epoch, ..LeaderIdAndEpoch::default() },
+            ..PartitionProduceResponse::default()
         }
     }
 }

@@ -1,8 +1,9 @@
 //! ShareAcknowledge: a member says what became of records that it holds.
 
-use super::acknowledged::{Speaker, Told};
+use super::acknowledged::Speaker;
+use super::acknowledged::Told;
 use super::member;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use network::Reply;
 use protocol::messages::share_acknowledge_request::ShareAcknowledgeRequest;
@@ -16,21 +17,21 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareAcknowledgeRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareAcknowledgeRequest<'_>) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
     if let Err(reason) = crate::api::check_named(named) {
         return Reply::Close(reason);
     }
     let counted = member(broker, caller, request.group_id.as_deref(), request.member_id.as_deref());
     let counted = counted.and_then(|(group, member)| {
-        broker.shares.sessions().count(group, member, request.share_session_epoch)?;
+        broker.coordinators.shares.sessions().count(group, member, request.share_session_epoch)?;
         Ok((Arc::from(group), Arc::from(member)))
     });
     let (group, member): (Arc<str>, Arc<str>) = match counted {
         Ok(counted) => counted,
         Err(refusal) => return caller.refuse(request, &refusal),
     };
-    let image = broker.image();
+    let image = broker.context.image();
     let (is_renewal, is_last) = (request.is_renew_ack, request.share_session_epoch == FINAL);
     let speaker = Speaker { broker, caller, image: &image, group: &group, member: &member, is_renewal };
     let settling = speaker.say(request.topics.iter().flat_map(|topic| {
@@ -47,7 +48,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareAckno
     Reply::Later(Box::pin(async move {
         let told = settling.done().await;
         if is_last {
-            broker.shares.leave(&broker, &group, &member, None);
+            broker.coordinators.shares.leave(&broker.coordinators, &group, &member, None);
         }
         caller.later(&response(&broker, &caller, &group, told))
     }))
@@ -62,7 +63,7 @@ fn response(broker: &Broker, caller: &Caller, group: &str, told: Told) -> ShareA
             data.error_code = refusal.code.code();
             data.error_message = message(refusal);
             if data.error_code == ErrorCode::NotLeaderOrFollower.code()
-                && let Some((leader, epoch)) = broker.leader_of(topic_id, "", partition_index)
+                && let Some((leader, epoch)) = broker.context.leader_of(topic_id, "", partition_index)
             {
                 data.current_leader =
                     LeaderIdAndEpoch { leader_id: leader.0, leader_epoch: epoch.0, ..LeaderIdAndEpoch::default() };
@@ -78,7 +79,7 @@ fn response(broker: &Broker, caller: &Caller, group: &str, told: Told) -> ShareA
             }
         }
     }
-    let endpoints = broker.endpoints_of(caller.listener(), &leaders).into_iter().map(|endpoint| NodeEndpoint {
+    let endpoints = broker.context.endpoints_of(caller.listener(), &leaders).into_iter().map(|endpoint| NodeEndpoint {
         node_id: endpoint.node.0,
         host: Cow::Owned(endpoint.host),
         port: endpoint.port,
@@ -86,7 +87,7 @@ fn response(broker: &Broker, caller: &Caller, group: &str, told: Told) -> ShareA
         ..NodeEndpoint::default()
     });
     ShareAcknowledgeResponse {
-        acquisition_lock_timeout_ms: broker.shares.settings(&broker.image(), group).limits.lock_ms,
+        acquisition_lock_timeout_ms: broker.coordinators.shares.settings(&broker.context.image(), group).limits.lock_ms,
         responses: topics,
         node_endpoints: endpoints.collect(),
         ..ShareAcknowledgeResponse::default()

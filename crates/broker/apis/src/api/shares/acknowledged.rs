@@ -1,9 +1,10 @@
 //! Acknowledgements: members say what became of records that they hold, in a ShareAcknowledge or a ShareFetch.
 
 use super::check_place;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
-use crate::shares::{Held, persist};
+use coordinator_runtime::shares::Held;
+use coordinator_runtime::shares::persist;
 use metadata::MetadataImage;
 use share_coordinator::Key;
 use share_coordinator::partition::Acknowledgement;
@@ -81,21 +82,21 @@ impl Speaker<'_> {
         }
         let key = Key { group: Arc::clone(self.group), topic: place.0, partition: place.1 };
         let not_here = || Refusal::new(ErrorCode::UnknownTopicOrPartition, "");
-        let held: Arc<Held> = broker.shares.known(&key).ok_or_else(not_here)?;
-        let limits = broker.shares.settings(self.image, self.group).limits;
-        let now = broker.clock.monotonic();
-        let said = held.with(broker, |share| (share.acknowledge(now, &limits, self.member, batches), false))?;
+        let held: Arc<Held> = broker.coordinators.shares.known(&key).ok_or_else(not_here)?;
+        let limits = broker.coordinators.shares.settings(self.image, self.group).limits;
+        let now = broker.context.clock.monotonic();
+        let said = held.with(&broker.coordinators, |share| (share.acknowledge(now, &limits, self.member, batches), false))?;
         // While the partition is read, nobody holds anything of this leader's.
         let never_delivered = || Refusal::new(ErrorCode::InvalidRecordState, "these records were never delivered");
         let write = said.ok_or_else(never_delivered)??;
         let records = batches.iter().map(|batch| batch.last.abs_diff(batch.first) + 1);
-        broker.metrics.shares.acknowledgements.add(records.sum());
+        broker.context.metrics.shares.acknowledgements.add(records.sum());
         Ok(write.map(|write| {
             let (tell, told) = oneshot::channel();
             let broker = Arc::clone(broker);
             tokio::task::spawn_local(async move {
                 // The client may have gone meanwhile.
-                let _gone = tell.send(persist(&broker, &held, write).await);
+                let _gone = tell.send(persist(&broker.coordinators, &held, write).await);
             });
             told
         }))

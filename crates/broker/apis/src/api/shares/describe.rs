@@ -1,8 +1,9 @@
 //! ShareGroupDescribe.
 
 use super::share_protocol;
-use crate::api::groups::describe::{Asked, describe};
-use crate::broker::Broker;
+use crate::api::groups::describe::Asked;
+use crate::api::groups::describe::describe;
+use crate::Broker;
 use crate::request::caller::Caller;
 use network::Reply;
 use protocol::extension::GROUP_JOURNAL;
@@ -10,8 +11,8 @@ use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use protocol::messages::share_group_describe_response::{DescribedGroup, ShareGroupDescribeResponse};
 use std::sync::Arc;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroupDescribeRequest<'_>) -> Reply {
-    if let Err(refusal) = share_protocol(&broker.quorum.borrowed_image()) {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroupDescribeRequest<'_>) -> Reply {
+    if let Err(refusal) = share_protocol(&broker.context.quorum.borrowed_image()) {
         return caller.refuse(request, &refusal);
     }
     let with_journal = request.unknown_tags.get(GROUP_JOURNAL).is_some();

@@ -5,14 +5,19 @@ mod read;
 mod respond;
 mod tiered;
 
-use super::acknowledged::{Settling, Speaker, Told};
-use super::{check_place, member};
-use crate::broker::Broker;
-use crate::partitions::partition::{Event, Signal};
+use super::acknowledged::Settling;
+use super::acknowledged::Speaker;
+use super::acknowledged::Told;
+use super::check_place;
+use super::member;
+use crate::Broker;
+use partition::partition::Event;
+use partition::partition::Signal;
 use crate::request::caller::Caller;
 use crate::request::session::Session;
-use crate::shares::{Held, Settings};
-use crate::tiers;
+use coordinator_runtime::shares::Held;
+use coordinator_runtime::shares::Settings;
+use remote_log_runtime as tiers;
 use network::{ConnContext, Reply};
 use protocol::messages::share_fetch_request::ShareFetchRequest;
 use read::{Attempt, Taker};
@@ -50,7 +55,7 @@ struct Plan {
     is_last: bool,
 }
 
-pub(crate) fn handle(
+pub fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,
     cx: &mut ConnContext<Session>,
@@ -72,7 +77,7 @@ pub(crate) fn handle(
         let fetch = wait(&broker, &caller, &plan);
         let (attempt, told) = tokio::join!(fetch, settling_done(settling));
         if plan.is_last {
-            broker.shares.leave(&broker, &plan.group, &plan.wish.member, None);
+            broker.coordinators.shares.leave(&broker.coordinators, &plan.group, &plan.wish.member, None);
         }
         let answer = respond::encode(&broker, &caller, &plan, attempt, told);
         answer.inspect_err(|reason| tracing::error!(%reason, "a ShareFetch could not be answered")).ok()
@@ -90,10 +95,10 @@ async fn settling_done(settling: Option<Settling>) -> Told {
 fn refuse_later(broker: &Arc<Broker>, caller: &Caller, request: &ShareFetchRequest<'_>, refusal: Refusal) -> Reply {
     use protocol::wire::Request;
     let response = request.refused(caller.version(), &refusal);
-    let deadline = broker.clock.monotonic().plus_millis(i64::from(request.max_wait_ms));
+    let deadline = broker.context.clock.monotonic().plus_millis(i64::from(request.max_wait_ms));
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
-        broker.wait(caller.timers(), &Signal::default(), deadline).await;
+        broker.manager.wait(caller.timers(), &Signal::default(), deadline).await;
         caller.later(&response)
     }))
 }
@@ -127,7 +132,7 @@ fn begin(
     let has_said = request.topics.iter().flat_map(|topic| &topic.partitions);
     let has_said = has_said.into_iter().any(|partition| !partition.acknowledgement_batches.is_empty());
     let places = places(broker, cx, request, (&group, &member), has_said)?;
-    let image = broker.image();
+    let image = broker.context.image();
     let settling = has_said.then(|| {
         let is_renewal = request.is_renew_ack;
         let speaker = Speaker { broker, caller, image: &image, group: &group, member: &member, is_renewal };
@@ -136,14 +141,14 @@ fn begin(
     let places = if epoch == FINAL || request.is_renew_ack { Vec::new() } else { places };
     let target = |place: Place| {
         let key = Key { group: Arc::clone(&group), topic: place.0, partition: place.1 };
-        let held = check_place(caller, &image, place).and_then(|()| broker.shares.hold(broker, &key));
+        let held = check_place(caller, &image, place).and_then(|()| broker.coordinators.shares.hold(&broker.coordinators, &key));
         Target { place, held }
     };
     let is_limited = request.share_acquire_mode == RECORD_LIMIT;
     let of_quota = broker.throttle.answer_bytes_max(caller);
-    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(broker.config.fetch_bytes_max).min(of_quota);
+    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(broker.context.config.fetch_bytes_max).min(of_quota);
     let plan = Plan {
-        settings: broker.shares.settings(&image, &group),
+        settings: broker.coordinators.shares.settings(&image, &group),
         targets: places.into_iter().map(target).collect(),
         wish: Wish {
             member,
@@ -153,7 +158,7 @@ fn begin(
         },
         bytes_min: usize::try_from(request.min_bytes).unwrap_or(0).min(bytes_max),
         bytes_max,
-        deadline: broker.clock.monotonic().plus_millis(i64::from(request.max_wait_ms)),
+        deadline: broker.context.clock.monotonic().plus_millis(i64::from(request.max_wait_ms)),
         is_first: epoch == FIRST,
         is_last: epoch == FINAL,
         group,
@@ -180,7 +185,7 @@ fn places(
         }
         FIRST => {
             let connection = cx.session.shares(broker);
-            broker.shares.sessions().begin(group, member, named.clone(), connection.number())?;
+            broker.coordinators.shares.sessions().begin(group, member, named.clone(), connection.number())?;
             connection.add(group, member);
             Ok(named)
         }
@@ -188,7 +193,7 @@ fn places(
             let forgotten = request.forgotten_topics_data.iter();
             let forgotten = forgotten.flat_map(|topic| topic.partitions.iter().map(|index| (topic.topic_id, *index)));
             let forgotten: Vec<Place> = forgotten.collect();
-            let mut places = broker.shares.sessions().go_on(group, member, epoch, &named, &forgotten)?;
+            let mut places = broker.coordinators.shares.sessions().go_on(group, member, epoch, &named, &forgotten)?;
             let turn = usize::try_from(epoch).unwrap_or(0).checked_rem(places.len()).unwrap_or(0);
             places.rotate_left(turn);
             Ok(places)
@@ -223,7 +228,7 @@ async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> Attempt {
             held.partition.watch(&signal, Event::Visible);
             held.watch(&signal);
         }
-        let is_over = broker.clock.monotonic() >= plan.deadline;
+        let is_over = broker.context.clock.monotonic() >= plan.deadline;
         let has_failed = brought.iter().any(|brought| brought.read.is_err());
         // Tiered storage is read once in any case. Another member may take those records first, so it is read again
         // while there is time and the store works.
@@ -236,11 +241,11 @@ async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> Attempt {
         }
         if is_over || attempt.is_enough(plan) {
             if has_failed && attempt.bytes == 0 {
-                tiers::pause_after_failure(broker, caller.timers(), plan.deadline).await;
+                tiers::pause_after_failure(&broker.manager, caller.timers(), plan.deadline).await;
             }
             return attempt;
         }
-        broker.wait(caller.timers(), &signal, plan.deadline).await;
+        broker.manager.wait(caller.timers(), &signal, plan.deadline).await;
     }
 }
 

@@ -1,13 +1,17 @@
 //! ShareGroupHeartbeat. Where a group gets partitions that it has never read, the share coordinator is told before any
 //! member gets them.
 
-use super::{check_member, share_protocol};
-use crate::api::groups::find_coordinator::{Kind, ensure_topic};
-use crate::api::groups::{ask_group_for_good, mismatch};
-use crate::broker::Broker;
-use crate::coordinators::GroupCoordinator;
+use super::check_member;
+use super::share_protocol;
+use crate::api::groups::find_coordinator::Kind;
+use crate::api::groups::find_coordinator::ensure_topic;
+use crate::api::groups::ask_group_for_good;
+use crate::api::groups::mismatch;
+use crate::Broker;
+use coordinator_runtime::coordinators::GroupCoordinator;
 use crate::request::caller::Caller;
-use crate::shares::persister::{self, Ask};
+use coordinator_runtime::shares::persister;
+use coordinator_runtime::shares::persister::Ask;
 use authorizer::{Operation, Resource};
 use group_coordinator::share::Initialize;
 use network::Reply;
@@ -20,7 +24,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{Refusal, Uuid};
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroupHeartbeatRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroupHeartbeatRequest<'_>) -> Reply {
     if let Err(refusal) = check(broker, caller, request) {
         return caller.refuse(request, &refusal);
     }
@@ -45,7 +49,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroup
 }
 
 fn check(broker: &Broker, caller: &Caller, request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
-    share_protocol(&broker.quorum.borrowed_image())?;
+    share_protocol(&broker.context.quorum.borrowed_image())?;
     caller.check(Operation::Read, Resource::group(&request.group_id))?;
     check_member(&request.member_id)?;
     let mut topics = request.subscribed_topic_names.iter().flatten();
@@ -67,9 +71,9 @@ pub(super) async fn begin_states(broker: Arc<Broker>, of_node: Caller, group: Ar
 
 /// Tells the group which states are there (the second), and which are not.
 pub(super) fn note_states(broker: &Broker, group: &str, outcomes: &[BTreeMap<Uuid, BTreeSet<i32>>; 2]) {
-    let Ok(index) = GroupCoordinator::shard_of(&broker.image(), group) else { return };
+    let Ok(index) = GroupCoordinator::shard_of(&broker.context.image(), group) else { return };
     for (topics, is_there) in outcomes.iter().zip([false, true]).filter(|(topics, _)| !topics.is_empty()) {
-        broker.groups.step(index, |groups, now, effects| groups.share_begun(now, group, topics, is_there, effects));
+        broker.coordinators.groups.step(index, |groups, now, effects| groups.share_begun(now, group, topics, is_there, effects));
     }
 }
 
@@ -88,7 +92,7 @@ pub(super) async fn begin(
         let key = Key { group: Arc::clone(group), topic, partition };
         let ask = Ask::Initialize(Initial { state_epoch, start });
         let outcome = match &made {
-            Ok(()) => persister::ask(broker, &key, &ask).await.map(drop),
+            Ok(()) => persister::ask(&broker.coordinators, &key, &ask).await.map(drop),
             Err(refusal) => Err(refusal.clone()),
         };
         said.push(((topic, partition), outcome));

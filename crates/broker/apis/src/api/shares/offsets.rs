@@ -3,13 +3,16 @@
 
 mod latest;
 
-use super::heartbeat::{begin, note_states};
+use super::heartbeat::begin;
+use super::heartbeat::note_states;
 use super::share_protocol;
-use crate::api::groups::{mismatch, settled};
-use crate::broker::Broker;
-use crate::coordinators::GroupCoordinator;
+use crate::api::groups::mismatch;
+use crate::api::groups::settled;
+use crate::Broker;
+use coordinator_runtime::coordinators::GroupCoordinator;
 use crate::request::caller::Caller;
-use crate::shares::persister::{self, Ask};
+use coordinator_runtime::shares::persister;
+use coordinator_runtime::shares::persister::Ask;
 use authorizer::{Operation, Resource};
 use coordinator_core::Effects;
 use group_coordinator::share::Places;
@@ -45,8 +48,8 @@ async fn ask(
     group: &str,
     decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
 ) -> Result<group_coordinator::Reply, Refusal> {
-    let asked = GroupCoordinator::shard_of(&broker.image(), group).and_then(|index| {
-        broker.groups.ask(index, |groups, now, ticket, effects| decide(groups, caller.in_group(now, ticket), effects))
+    let asked = GroupCoordinator::shard_of(&broker.context.image(), group).and_then(|index| {
+        broker.coordinators.groups.ask(index, |groups, now, ticket, effects| decide(groups, caller.in_group(now, ticket), effects))
     });
     settled(asked).await
 }
@@ -84,9 +87,9 @@ async fn describe_one(
     asked: DescribeShareGroupOffsetsRequestGroup<'static>,
 ) -> Result<Vec<Topic<'static>>, Refusal> {
     let wordless = |refusal: Refusal| Refusal::new(refusal.code, "");
-    share_protocol(&broker.image()).map_err(wordless)?;
+    share_protocol(&broker.context.image()).map_err(wordless)?;
     caller.check(Operation::Describe, Resource::group(&asked.group_id)).map_err(wordless)?;
-    let image = broker.image();
+    let image = broker.context.image();
     let (mut places, mut others) = (Places::new(), Vec::new());
     match asked.topics {
         None => {
@@ -118,7 +121,7 @@ async fn describe_one(
     for (topic, (_, partitions)) in &places {
         for partition in partitions {
             let key = Key { group: Arc::clone(&group), topic: *topic, partition: *partition };
-            match persister::ask(broker, &key, &Ask::Summary).await {
+            match persister::ask(&broker.coordinators, &key, &Ask::Summary).await {
                 Ok(Said::Summary(summary)) => {
                     summaries.insert((*topic, *partition), summary);
                 }
@@ -175,7 +178,7 @@ fn nothing_of(topic_name: Cow<'static, str>, partitions: &[i32], denied: Option<
 }
 
 pub(crate) fn alter(broker: &Arc<Broker>, caller: &Caller, request: AlterShareGroupOffsetsRequest<'_>) -> Reply {
-    let checked = share_protocol(&broker.quorum.borrowed_image())
+    let checked = share_protocol(&broker.context.quorum.borrowed_image())
         .and_then(|()| caller.check(Operation::Read, Resource::group(&request.group_id)))
         .and_then(|()| check_id(&request.group_id));
     if let Err(refusal) = checked {
@@ -193,7 +196,7 @@ async fn alter_checked(
     caller: &Caller,
     request: AlterShareGroupOffsetsRequest<'static>,
 ) -> Result<AlterShareGroupOffsetsResponse<'static>, Refusal> {
-    let (image, mut topics, mut responses) = (broker.image(), Vec::new(), Vec::new());
+    let (image, mut topics, mut responses) = (broker.context.image(), Vec::new(), Vec::new());
     for topic in request.topics {
         let found = image.topics().by_name(&topic.topic_name);
         let unknown =
@@ -246,7 +249,7 @@ fn altered(partition_index: i32, refusal: Option<&Refusal>) -> AlterShareGroupOf
 }
 
 pub(crate) fn delete(broker: &Arc<Broker>, caller: &Caller, request: DeleteShareGroupOffsetsRequest<'_>) -> Reply {
-    let checked = share_protocol(&broker.quorum.borrowed_image())
+    let checked = share_protocol(&broker.context.quorum.borrowed_image())
         .and_then(|()| caller.check(Operation::Delete, Resource::group(&request.group_id)))
         .and_then(|()| check_id(&request.group_id));
     if let Err(refusal) = checked {
@@ -296,16 +299,16 @@ pub(crate) async fn forget(
         let mut outcome = Ok(());
         for partition in partitions {
             let key = Key { group: Arc::clone(group), topic: *topic, partition: *partition };
-            let deleted = persister::ask(broker, &key, &Ask::Delete).await.map(drop);
+            let deleted = persister::ask(&broker.coordinators, &key, &Ask::Delete).await.map(drop);
             outcome = outcome.and(deleted);
         }
         outcomes.push((*topic, outcome));
     }
     let gone: Vec<Uuid> = outcomes.iter().filter(|(_, outcome)| outcome.is_ok()).map(|(topic, _)| *topic).collect();
-    if let Ok(index) = GroupCoordinator::shard_of(&broker.image(), group).map_err(drop)
+    if let Ok(index) = GroupCoordinator::shard_of(&broker.context.image(), group).map_err(drop)
         && !gone.is_empty()
     {
-        broker.groups.step(index, |groups, now, effects| groups.share_forgotten(now, group, &gone, effects));
+        broker.coordinators.groups.step(index, |groups, now, effects| groups.share_forgotten(now, group, &gone, effects));
     }
     outcomes
 }

@@ -1,9 +1,11 @@
 //! The requests of leaders and group coordinators to the share coordinator: Initialize, Read, Write, Delete and
 //! ReadSummary of a ShareGroupState. Each partition of a group has a shard of its own.
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
-use crate::shares::persister::{Ask, ask_here, gone};
+use coordinator_runtime::shares::persister::Ask;
+use coordinator_runtime::shares::persister::ask_here;
+use coordinator_runtime::shares::persister::gone;
 use network::Reply;
 use protocol::messages as m;
 use protocol::messages::delete_share_group_state_request::DeleteShareGroupStateRequest;
@@ -39,7 +41,7 @@ fn answer<T: 'static, R: Response + 'static>(
     let group: Arc<str> = group.into();
     let ask = |topic: Uuid, (partition, ask): (i32, Ask)| {
         let key = Key { group: Arc::clone(&group), topic, partition };
-        (partition, ask_here(broker, &key, &ask))
+        (partition, ask_here(&broker.coordinators, &key, &ask))
     };
     let waiting: Vec<(Uuid, Vec<_>)> = asked
         .into_iter()
@@ -104,7 +106,7 @@ pub(crate) fn initialize(broker: &Broker, caller: &Caller, request: &InitializeS
     )
 }
 
-pub(crate) fn read(broker: &Broker, caller: &Caller, request: &ReadShareGroupStateRequest<'_>) -> Reply {
+pub fn read(broker: &Broker, caller: &Caller, request: &ReadShareGroupStateRequest<'_>) -> Reply {
     use m::read_share_group_state_response as r;
     let asked = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter();
@@ -139,7 +141,7 @@ pub(crate) fn read(broker: &Broker, caller: &Caller, request: &ReadShareGroupSta
     )
 }
 
-pub(crate) fn write(broker: &Broker, caller: &Caller, request: &WriteShareGroupStateRequest<'_>) -> Reply {
+pub fn write(broker: &Broker, caller: &Caller, request: &WriteShareGroupStateRequest<'_>) -> Reply {
     use m::write_share_group_state_response as r;
     let asked = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|one| {
@@ -204,7 +206,7 @@ pub(crate) fn delete(broker: &Broker, caller: &Caller, request: &DeleteShareGrou
     )
 }
 
-pub(crate) fn summary(broker: &Broker, caller: &Caller, request: &ReadShareGroupStateSummaryRequest<'_>) -> Reply {
+pub fn summary(broker: &Broker, caller: &Caller, request: &ReadShareGroupStateSummaryRequest<'_>) -> Reply {
     use m::read_share_group_state_summary_response as r;
     let asked = request
         .topics

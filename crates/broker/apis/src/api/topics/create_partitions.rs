@@ -1,7 +1,7 @@
 //! CreatePartitions (KIP-195): more partitions for a topic; never fewer.
 
 use crate::api::ask_controller_for_rest;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -10,7 +10,7 @@ use protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: CreatePartitionsRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: CreatePartitionsRequest<'_>) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
     request.topics.retain(|topic| match caller.check(Operation::Alter, Resource::topic(&topic.name)) {

@@ -1,20 +1,19 @@
 //! CreateTopics (KIP-4, KIP-195, KIP-525) and the automatic creation that Metadata asks for.
 
 use crate::api::ask_controller_for_rest;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
+use node_context::CREATE_TOPICS_VERSION;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::create_topics_response::CreatableTopicResult;
 use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-/// The version that the node's own requests are in.
-pub(crate) const CREATE_TOPICS_VERSION: i16 = 7;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: CreateTopicsRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: CreateTopicsRequest<'_>) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
     request.topics.retain(|topic| match may_create(caller, &topic.name) {
@@ -58,8 +57,8 @@ fn hide_configs(caller: &Caller, topic: &mut CreatableTopicResult<'static>) {
 
 /// The result for a topic that was to be made automatically.
 pub(crate) struct AutoCreated {
-    pub(crate) name: String,
-    pub(crate) code: ErrorCode,
+    pub name: String,
+    pub code: ErrorCode,
 }
 
 /// Makes the topics that a Metadata request found missing, with the partition count and replication factor that this
@@ -71,7 +70,7 @@ pub(crate) async fn create_missing(broker: &Arc<Broker>, caller: &Caller, names:
     if names.is_empty() {
         return denied;
     }
-    let (config, is_set) = (&broker.config, |name| broker.config.set.contains_key(name));
+    let (config, is_set) = (&broker.context.config, |name| broker.context.config.set.contains_key(name));
     let topics = names.iter().map(|name| CreatableTopic {
         name: Cow::Owned((*name).clone()),
         num_partitions: if is_set("num.partitions") { config.num_partitions } else { -1 },
@@ -80,7 +79,7 @@ pub(crate) async fn create_missing(broker: &Arc<Broker>, caller: &Caller, names:
     });
     let request = CreateTopicsRequest { topics: topics.collect(), ..CreateTopicsRequest::default() };
     let timeout_ms = request.timeout_ms;
-    let created = match broker.ask_controller(caller, timeout_ms, CREATE_TOPICS_VERSION, &request).await {
+    let created = match crate::api::forwarding::ask_controller(&broker.context, caller, timeout_ms, CREATE_TOPICS_VERSION, &request).await {
         Ok(response) => response
             .topics
             .iter()

@@ -1,7 +1,7 @@
 //! DeleteTopics (KIP-516): by name, or by id since version 6.
 
 use crate::api::ask_controller_for_rest;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use metadata::MetadataImage;
@@ -12,14 +12,14 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::{Refusal, Uuid};
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: DeleteTopicsRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: DeleteTopicsRequest<'_>) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
     // DELETE on the cluster covers all topics. The second call records the decision in the audit log.
     let may_delete_all =
         caller.may(Operation::Delete, Resource::CLUSTER) && caller.check(Operation::Delete, Resource::CLUSTER).is_ok();
     if !may_delete_all {
-        let image = broker.image();
+        let image = broker.context.image();
         let mut is_left = |name: Option<&str>, id| match check(caller, &image, name, id) {
             Ok(()) => true,
             Err(result) => {

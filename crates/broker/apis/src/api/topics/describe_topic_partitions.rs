@@ -1,8 +1,9 @@
 //! DescribeTopicPartitions (KIP-966): topics and partitions page by page, in name order, with a cursor.
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::living::{has_others, once_settled};
+use crate::request::liveness::has_others;
+use crate::request::liveness::once_settled;
 use authorizer::{Operation, Resource};
 use metadata::{MetadataImage, PartitionRegistration, TopicImage};
 use network::Reply;
@@ -16,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::ErrorCode;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: DescribeTopicPartitionsRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: DescribeTopicPartitionsRequest<'_>) -> Reply {
     if !has_others(broker) {
         return answer(broker, caller, &request);
     }
@@ -25,7 +26,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: DescribeTop
 }
 
 fn answer(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitionsRequest<'_>) -> Reply {
-    let image = broker.image();
+    let image = broker.context.image();
     let from = request.cursor.as_ref().map_or((String::new(), 0), |c| (c.topic_name.to_string(), c.partition_index));
     let all: BTreeSet<String> = if request.topics.is_empty() {
         image.topics().names().map(str::to_owned).collect()
@@ -41,7 +42,7 @@ fn answer(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitionsReq
     if from.1 < 0 || (request.cursor.is_some() && !request.topics.is_empty() && !all.contains(&from.0)) {
         return caller.now(&bad_cursor(request));
     }
-    let limit = request.response_partition_limit.clamp(1, broker.config.max_request_partition_size_limit.max(1));
+    let limit = request.response_partition_limit.clamp(1, broker.context.config.max_request_partition_size_limit.max(1));
     let mut page =
         Page { left: usize::try_from(limit).unwrap_or(1), response: DescribeTopicPartitionsResponse::default() };
     for name in all.range(from.0.clone()..) {
@@ -124,7 +125,7 @@ impl Page {
         self.response.topics.push(DescribeTopicPartitionsResponseTopic {
             name: Some(Cow::Owned(topic.name().to_string())),
             topic_id: topic.id(),
-            is_internal: broker.is_told_internal(topic.name()),
+            is_internal: broker.context.is_told_internal(topic.name()),
             partitions,
             ..DescribeTopicPartitionsResponseTopic::default()
         });

@@ -2,10 +2,11 @@
 //! the node and the client allow it.
 
 use super::create_topics::AutoCreated;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::departed::is_librdkafka;
-use crate::request::living::{has_others, once_settled};
+use crate::request::liveness::has_others;
+use crate::request::liveness::once_settled;
 use ::metadata::{MetadataImage, PartitionRegistration, TopicImage};
 use authorizer::{Operation, Resource};
 use network::{ClientSoftware, Reply};
@@ -33,7 +34,7 @@ enum Listed {
     DepartedToo,
 }
 
-pub(crate) fn handle(
+pub fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,
     software: Option<&ClientSoftware>,
@@ -56,10 +57,10 @@ fn answer(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>, 
     }
     let Some(mut asked) = asked(caller.version(), request) else { return caller.now(&ids_refused(request)) };
     let listener = caller.listener().to_owned();
-    let image = broker.image();
+    let image = broker.context.image();
     let denied = denied(caller, &image, &mut asked);
     let missing = missing_names(&image, &asked);
-    if missing.is_empty() || !request.allow_auto_topic_creation || !broker.config.auto_create_topics_enable {
+    if missing.is_empty() || !request.allow_auto_topic_creation || !broker.context.config.auto_create_topics_enable {
         let mut answer = response(broker, &image, caller.version(), &asked, &listener, listed, &[]);
         add_rights(caller, request.into(), &mut answer, denied);
         return caller.now(&answer);
@@ -68,7 +69,7 @@ fn answer(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>, 
     let wanted = Operations::from(request);
     Reply::Later(Box::pin(async move {
         let created = super::create_topics::create_missing(&broker, &caller, &missing).await;
-        let mut answer = response(&broker, &broker.image(), caller.version(), &asked, &listener, listed, &created);
+        let mut answer = response(&broker, &broker.context.image(), caller.version(), &asked, &listener, listed, &created);
         add_rights(&caller, wanted, &mut answer, denied);
         caller.later(&answer)
     }))
@@ -206,7 +207,7 @@ fn response(
     };
     MetadataResponse {
         brokers: broker
-            .endpoints(image, listener, listed == Listed::DepartedToo)
+            .context.endpoints(image, listener, listed == Listed::DepartedToo)
             .into_iter()
             .filter(|endpoint| !endpoint.fenced || broker.departed.is_listed(endpoint.node))
             .map(|endpoint| MetadataResponseBroker {
@@ -217,8 +218,8 @@ fn response(
                 ..MetadataResponseBroker::default()
             })
             .collect(),
-        cluster_id: Some(Cow::Owned(broker.cluster_id.clone())),
-        controller_id: broker.any_alive_broker(image).0,
+        cluster_id: Some(Cow::Owned(broker.context.cluster_id.clone())),
+        controller_id: broker.context.any_alive_broker(image).0,
         topics,
         ..MetadataResponse::default()
     }
@@ -262,7 +263,7 @@ fn known(
     MetadataResponseTopic {
         name: Some(Cow::Owned(topic.name().to_string())),
         topic_id: topic.id(),
-        is_internal: broker.is_told_internal(topic.name()),
+        is_internal: broker.context.is_told_internal(topic.name()),
         partitions: partitions.collect(),
         ..MetadataResponseTopic::default()
     }

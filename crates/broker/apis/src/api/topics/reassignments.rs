@@ -1,6 +1,6 @@
 //! AlterPartitionReassignments and ListPartitionReassignments (KIP-455).
 
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
 use network::Reply;
 use protocol::messages::alter_partition_reassignments_request::AlterPartitionReassignmentsRequest;

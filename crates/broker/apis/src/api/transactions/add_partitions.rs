@@ -1,10 +1,15 @@
 //! AddPartitionsToTxn and AddOffsetsToTxn (KIP-98): a client names the partitions that its transaction writes to. Since
 //! version 4 it is brokers that ask, for several transactions at once (KIP-890).
 
-use super::{FENCED_SINCE, ask, check_id, understood};
-use crate::api::groups::find_coordinator::{Kind, ensure_topic};
-use crate::broker::Broker;
-use crate::coordinators::{GroupCoordinator, Hosted};
+use super::FENCED_SINCE;
+use super::ask;
+use super::check_id;
+use super::understood;
+use crate::api::groups::find_coordinator::Kind;
+use crate::api::groups::find_coordinator::ensure_topic;
+use crate::Broker;
+use coordinator_runtime::coordinators::GroupCoordinator;
+use coordinator_runtime::coordinators::Hosted;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use group_coordinator::Groups;
@@ -27,7 +32,7 @@ const SEVERAL_SINCE: i16 = 4;
 /// From this version on partitions are added for clients that do not do it themselves.
 const ADDS_SINCE: i16 = 5;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &AddPartitionsToTxnRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &AddPartitionsToTxnRequest<'_>) -> Reply {
     let version = caller.version();
     let right = if version < SEVERAL_SINCE {
         caller.check(Operation::Write, Resource::transactional_id(&request.v3_and_below_transactional_id))
@@ -99,7 +104,7 @@ async fn outcome(broker: &Broker, client: Option<&Caller>, add: &Add) -> Vec<Err
     if let Err(refusal) = check_id(&add.id) {
         return vec![refusal.code; add.partitions.len()];
     }
-    let image = broker.image();
+    let image = broker.context.image();
     let fault = |(topic, partition): &(Box<str>, i32)| {
         if let Some(client) = client
             && client.check(Operation::Write, Resource::topic(topic)).is_err()
@@ -113,7 +118,7 @@ async fn outcome(broker: &Broker, client: Option<&Caller>, add: &Add) -> Vec<Err
     if faults.iter().any(Option::is_some) {
         return faults.into_iter().map(|fault| fault.unwrap_or(ErrorCode::OperationNotAttempted)).collect();
     }
-    match ask(broker, &add.id, |all, now, ticket, effects| all.add(now, ticket, add.clone(), effects)).await {
+    match ask(&broker.coordinators, &add.id, |all, now, ticket, effects| all.add(now, ticket, add.clone(), effects)).await {
         Ok(txn_coordinator::Reply::Partitions(codes)) => codes,
         Ok(_) => vec![super::mismatch().code; add.partitions.len()],
         Err(refusal) => vec![refusal.code; add.partitions.len()],
@@ -153,7 +158,7 @@ pub(crate) fn handle_offsets(broker: &Arc<Broker>, caller: &Caller, request: &Ad
     Reply::Later(Box::pin(async move {
         // Producers send this request before they look for the group coordinator, which would create its topic.
         let created = ensure_topic(&broker, Kind::Groups, &caller).await;
-        let code = match created.and_then(|()| GroupCoordinator::shard_of(&broker.image(), &group)) {
+        let code = match created.and_then(|()| GroupCoordinator::shard_of(&broker.context.image(), &group)) {
             Ok(index) => {
                 let partitions = vec![(Groups::TOPIC.into(), index)];
                 let add = Add { id, producer, partitions, verifies: false, client_version: 0 };

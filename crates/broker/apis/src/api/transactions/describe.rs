@@ -1,7 +1,9 @@
 //! DescribeTransactions and ListTransactions (KIP-664, KIP-994, KIP-1152).
 
-use super::{ask, check_id, mismatch};
-use crate::broker::Broker;
+use super::ask;
+use super::check_id;
+use super::mismatch;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
@@ -14,7 +16,7 @@ use std::sync::Arc;
 use txn_coordinator::{Entry, Filter, State, TransactionalId};
 use types::{ErrorCode, ProducerId, Refusal};
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeTransactionsRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeTransactionsRequest<'_>) -> Reply {
     let ids: Vec<String> = request.transactional_ids.iter().map(ToString::to_string).collect();
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
@@ -40,7 +42,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeTr
 
 async fn describe(broker: &Broker, id: &str) -> Result<Entry, Refusal> {
     check_id(id)?;
-    match ask(broker, id, |all, _, ticket, effects| all.describe(ticket, id, effects)).await? {
+    match ask(&broker.coordinators, id, |all, _, ticket, effects| all.describe(ticket, id, effects)).await? {
         txn_coordinator::Reply::Described(Some(entry)) => Ok(*entry),
         txn_coordinator::Reply::Described(None) => {
             Err(Refusal::new(ErrorCode::TransactionalIdNotFound, "no producer has used the transactional id"))
@@ -94,9 +96,9 @@ pub(crate) fn handle_list(broker: &Arc<Broker>, caller: &Caller, request: &ListT
     };
     // A filter of states that do not exist admits nothing.
     let admits_none = filter.states.is_empty() && !request.state_filters.is_empty();
-    let indexes = if admits_none { Vec::new() } else { broker.transactions.indexes() };
+    let indexes = if admits_none { Vec::new() } else { broker.coordinators.transactions.indexes() };
     let list =
-        |index| broker.transactions.ask(index, |all, now, ticket, effects| all.list(now, ticket, &filter, effects));
+        |index| broker.coordinators.transactions.ask(index, |all, now, ticket, effects| all.list(now, ticket, &filter, effects));
     let answers: Vec<_> = indexes.into_iter().map(list).collect();
     let caller = caller.clone();
     Reply::Later(Box::pin(async move {

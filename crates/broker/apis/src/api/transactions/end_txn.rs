@@ -1,7 +1,11 @@
 //! EndTxn (KIP-98, KIP-890): commits or aborts a transaction.
 
-use super::{FENCED_SINCE, ask_with_spare, check_id, mismatch, understood};
-use crate::broker::Broker;
+use super::FENCED_SINCE;
+use super::ask_with_spare;
+use super::check_id;
+use super::mismatch;
+use super::understood;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::{Outcome, Transaction};
@@ -16,7 +20,7 @@ use types::{ProducerEpoch, ProducerId, Refusal};
 /// From this version on the client takes its next epoch from the answer.
 const NEXT_EPOCH_SINCE: i16 = 5;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EndTxnRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EndTxnRequest<'_>) -> Reply {
     if let Err(refusal) = check_id(&request.transactional_id) {
         return caller.refuse(request, &refusal);
     }
@@ -46,7 +50,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EndTxnRequ
 }
 
 async fn ended(broker: &Broker, end: &End) -> Result<Transaction, Refusal> {
-    let reply = ask_with_spare(broker, &end.id, |transactions, spare, now, ticket, effects| {
+    let reply = ask_with_spare(&broker.coordinators, &end.id, |transactions, spare, now, ticket, effects| {
         transactions.end(now, ticket, &End { spare, ..end.clone() }, effects);
     });
     match reply.await? {

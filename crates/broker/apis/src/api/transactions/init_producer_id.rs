@@ -1,8 +1,11 @@
 //! InitProducerId (KIP-98, KIP-360): a producer id for an idempotent producer, or for the next producer with a
 //! transactional id.
 
-use super::{ask_with_spare, check_id, mismatch, understood};
-use crate::broker::Broker;
+use super::ask_with_spare;
+use super::check_id;
+use super::mismatch;
+use super::understood;
+use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource, ResourceType};
 use coordinator_core::Transaction;
@@ -17,7 +20,7 @@ use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
 /// From this version on clients know PRODUCER_FENCED.
 const FENCED_SINCE: i16 = 4;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &InitProducerIdRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &InitProducerIdRequest<'_>) -> Reply {
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
         let why = "a producer names both its id and its epoch, or neither (KIP-360)";
         return caller.refuse(request, &Refusal::new(ErrorCode::InvalidRequest, why));
@@ -32,14 +35,14 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &InitProduc
         },
         None => None,
     };
-    if let (None, Some(id)) = (&transactional, broker.producer_ids.next_cached()) {
+    if let (None, Some(id)) = (&transactional, broker.coordinators.producer_ids.next_cached()) {
         return caller.now(&granted((id, ProducerEpoch(0))));
     }
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
         let producer = match &transactional {
             Some(init) => producer_of(&broker, init).await,
-            None => broker.next_producer_id().await.map(|id| (id, ProducerEpoch(0))),
+            None => broker.coordinators.next_producer_id().await.map(|id| (id, ProducerEpoch(0))),
         };
         let response = producer.map(granted).unwrap_or_else(|refusal| {
             let code = understood(refusal.code, caller.version(), FENCED_SINCE);
@@ -69,7 +72,7 @@ fn init(id: &str, request: &InitProducerIdRequest<'_>) -> Init {
 }
 
 async fn producer_of(broker: &Broker, init: &Init) -> Result<Transaction, Refusal> {
-    let reply = ask_with_spare(broker, &init.id, |transactions, spare, now, ticket, effects| {
+    let reply = ask_with_spare(&broker.coordinators, &init.id, |transactions, spare, now, ticket, effects| {
         transactions.init(now, ticket, Init { spare, ..init.clone() }, effects);
     });
     match reply.await? {

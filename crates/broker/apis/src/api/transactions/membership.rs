@@ -3,8 +3,9 @@
 //! they have, so that no record is left open for ever.
 
 use super::ask;
-use crate::broker::Broker;
-use crate::coordinators::TransactionCoordinator;
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::coordinators::is_moving;
+use coordinator_runtime::coordinators::TransactionCoordinator;
 use coordinator_core::Transaction;
 use network::{Address, PeerError};
 use protocol::messages::add_partitions_to_txn_request::{
@@ -29,18 +30,18 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// The partitions that a transaction is about to write to.
 pub(crate) struct Joining<'a> {
-    pub(crate) id: &'a str,
+    pub id: &'a str,
     pub(crate) producer: Transaction,
-    pub(crate) partitions: Vec<(Box<str>, i32)>,
+    pub partitions: Vec<(Box<str>, i32)>,
     /// They are added; otherwise the client has to have done it.
     pub(crate) adds: bool,
 }
 
 /// Asks the coordinator, wherever it is, and says what it has said of each partition.
-pub(crate) async fn join(broker: &Broker, joining: &Joining<'_>) -> Vec<ErrorCode> {
+pub async fn join(coordinators: &Coordinators, joining: &Joining<'_>) -> Vec<ErrorCode> {
     let deadline = Instant::now() + PATIENCE;
     loop {
-        let codes = match ask_once(broker, joining).await {
+        let codes = match ask_once(coordinators, joining).await {
             Ok(codes) => codes,
             Err(refusal) => vec![refusal.code; joining.partitions.len()],
         };
@@ -51,37 +52,27 @@ pub(crate) async fn join(broker: &Broker, joining: &Joining<'_>) -> Vec<ErrorCod
     }
 }
 
-/// Whether another coordinator, or the same one a moment later, may say something else.
-pub(crate) fn is_moving(code: ErrorCode) -> bool {
-    matches!(
-        code,
-        ErrorCode::NotCoordinator
-            | ErrorCode::CoordinatorNotAvailable
-            | ErrorCode::CoordinatorLoadInProgress
-            | ErrorCode::NetworkException
-    )
-}
 
-async fn ask_once(broker: &Broker, joining: &Joining<'_>) -> Result<Vec<ErrorCode>, Refusal> {
-    let (image, topic) = (broker.image(), <txn_coordinator::Transactions as crate::coordinators::Hosted>::TOPIC);
+async fn ask_once(coordinators: &Coordinators, joining: &Joining<'_>) -> Result<Vec<ErrorCode>, Refusal> {
+    let (image, topic) = (coordinators.context.image(), <txn_coordinator::Transactions as coordinator_runtime::coordinators::Hosted>::TOPIC);
     let index = TransactionCoordinator::shard_of(&image, joining.id)?;
     let partition = image.topics().by_name(topic).and_then(|topic| topic.partition(index));
     let leader = partition.map_or(NodeId::NONE, |partition| partition.leader);
-    if leader == broker.node_id {
-        return ask_here(broker, joining).await;
+    if leader == coordinators.context.node_id {
+        return ask_here(coordinators, joining).await;
     }
-    let endpoint = image.broker(leader).and_then(|other| other.endpoint(&broker.inter_broker_listener));
+    let endpoint = image.broker(leader).and_then(|other| other.endpoint(&coordinators.context.inter_broker_listener));
     let Some((host, port)) = endpoint else {
         let why = format!("{topic}-{index} has no leader that can be reached");
         return Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, why));
     };
     let address = Address { host: host.to_owned(), port };
     let request = request(joining);
-    let said = broker.lanes.transactions.exchange(&address, &request, VERSION, TIMEOUT, |said| codes(joining, &said));
+    let said = coordinators.context.lanes.transactions.exchange(&address, &request, VERSION, TIMEOUT, |said| codes(joining, &said));
     said.await.map_err(|error: PeerError| Refusal::new(ErrorCode::NetworkException, error.to_string()))
 }
 
-async fn ask_here(broker: &Broker, joining: &Joining<'_>) -> Result<Vec<ErrorCode>, Refusal> {
+async fn ask_here(coordinators: &Coordinators, joining: &Joining<'_>) -> Result<Vec<ErrorCode>, Refusal> {
     let add = Add {
         id: joining.id.into(),
         producer: joining.producer,
@@ -89,7 +80,7 @@ async fn ask_here(broker: &Broker, joining: &Joining<'_>) -> Result<Vec<ErrorCod
         verifies: !joining.adds,
         client_version: if joining.adds { 2 } else { 0 },
     };
-    match ask(broker, joining.id, |all, now, ticket, effects| all.add(now, ticket, add, effects)).await? {
+    match ask(coordinators, joining.id, |all, now, ticket, effects| all.add(now, ticket, add, effects)).await? {
         txn_coordinator::Reply::Partitions(codes) => Ok(codes),
         _ => Err(super::mismatch()),
     }

@@ -1,8 +1,10 @@
 //! WriteTxnMarkers (KIP-98): the coordinator of a transaction, or an operator, ends it in this node's partitions.
 
-use crate::broker::Broker;
-use crate::coordinators::markers::{Marker, Writing};
-use crate::partitions::partition::{CommitGroup, Signal};
+use crate::Broker;
+use coordinator_runtime::coordinators::markers::Marker;
+use coordinator_runtime::coordinators::markers::Writing;
+use partition::partition::CommitGroup;
+use partition::partition::Signal;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::{Outcome, TransactionEnd};
@@ -18,7 +20,7 @@ use types::{ErrorCode, ProducerEpoch, ProducerId};
 /// How long markers may wait for replicas, ms. Coordinators ask again after that.
 const COMMIT_MS_MAX: i64 = 25_000;
 
-pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &WriteTxnMarkersRequest<'_>) -> Reply {
+pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &WriteTxnMarkersRequest<'_>) -> Reply {
     // Kafka's tool that ends hanging transactions is an operator's.
     if !caller.may(Operation::Alter, Resource::CLUSTER)
         && let Err(refusal) = caller.check(Operation::ClusterAction, Resource::CLUSTER)
@@ -27,13 +29,13 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &WriteTxnMa
     }
     let markers: Vec<Marker> = request.markers.iter().flat_map(markers_of).collect();
     let signal = Arc::new(Signal::default());
-    let mut writing = Writing::begin(broker, &markers, &signal);
+    let mut writing = Writing::begin(&broker.coordinators, &markers, &signal);
     let request = request.clone().into_owned();
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     Reply::Later(Box::pin(async move {
-        let deadline = broker.clock.monotonic().plus_millis(COMMIT_MS_MAX);
+        let deadline = broker.context.clock.monotonic().plus_millis(COMMIT_MS_MAX);
         while !writing.settle(&signal, &mut CommitGroup::default()) {
-            if !broker.wait(caller.timers(), &signal, deadline).await {
+            if !broker.manager.wait(caller.timers(), &signal, deadline).await {
                 break;
             }
         }

@@ -1,4 +1,5 @@
-use super::{LINES_MAX, sentences};
+use super::LINES_MAX;
+use super::sentences;
 use controller::VersionedRecord;
 use metadata::{Changes, MetadataImage};
 use protocol::messages::config_record::ConfigRecord;

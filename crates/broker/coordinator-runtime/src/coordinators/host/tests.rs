@@ -2,9 +2,14 @@
 //! tells the metrics.
 
 use super::Host;
-use crate::coordinators::{Answer, Driver, Outbox};
-use crate::partitions::partition::tests::{partition, replace_log, settle};
-use crate::partitions::partition::{Observer, Partition};
+use crate::coordinators::Answer;
+use crate::coordinators::Driver;
+use crate::coordinators::Outbox;
+use partition::partition::tests::partition;
+use partition::partition::tests::replace_log;
+use partition::partition::tests::settle;
+use partition::partition::Observer;
+use partition::partition::Partition;
 use coordinator_core::{Effects, Now};
 use group_coordinator::{Groups, Reply, RequestContext, Settings};
 use log_dirs::Committer;

@@ -1,13 +1,14 @@
 //! The parts of a node that follow the metadata, and the order in which they hear of a change.
 
-use super::Coordinators;
-use crate::authentication::Authentication;
+use super::CoordinatorParts;
+use apis::authentication::Authentication;
 use crate::node::environment::Environment;
-use crate::partitions::Partitions;
-use crate::replicas::Replicas;
-use crate::request::departed::Departed;
-use crate::request::rights::Rights;
-use crate::request::throttle::{self, Throttle};
+use partition::Partitions;
+use replica_fetcher::Replicas;
+use apis::request::departed::Departed;
+use apis::request::authorization::Rights;
+use apis::request::throttle;
+use apis::request::throttle::Throttle;
 use config::NodeConfig;
 use metadata::{Changes, MetadataImage};
 use network::{ConnectionQuotas, QuotaLimits};
@@ -56,7 +57,7 @@ impl Policies {
         if is_first || !changes.brokers.is_empty() {
             self.departed.publish(new);
         }
-        let is_broker = |(kind, _): &(i8, String)| *kind == crate::broker::BROKER_CONFIGS;
+        let is_broker = |(kind, _): &(i8, String)| *kind == node_context::BROKER_CONFIGS;
         let has_other_configs = is_first || changes.configs.iter().any(is_broker);
         if has_other_configs {
             self.replicas.throttle.publish(config, new);
@@ -78,7 +79,7 @@ pub(super) fn subscriber(
     environment: &Environment,
     partitions: &Arc<Partitions>,
     replicas: &Arc<Replicas>,
-    coordinators: &Coordinators,
+    coordinators: &CoordinatorParts,
     policies: Policies,
 ) -> Subscriber {
     let release_memory = environment.release_memory;
@@ -116,7 +117,7 @@ pub(super) fn subscriber(
 
 /// How many connections may be open, as the node's file or a dynamic config says.
 fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<QuotaLimits, String> {
-    let value = |name: &str| crate::broker::broker_config(config, image, name).unwrap_or_default();
+    let value = |name: &str| node_context::broker_config(config, image, name).unwrap_or_default();
     let limit = |name: &str| value(name).parse().unwrap_or(usize::MAX);
     let mut per_ip_overrides = BTreeMap::new();
     for word in config::words(&value("max.connections.per.ip.overrides")) {
@@ -134,6 +135,6 @@ fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<Quota
             rate => rate as f64,
         },
         creation_rates: throttle::table(image),
-        window: throttle::window(config, ""),
+        window: node_context::quota_window(config, ""),
     })
 }

@@ -1,7 +1,7 @@
 //! Keeps a node's controller listed in the metadata. A controller has no heartbeat that would find out that it is not.
 
 use super::TIMEOUT;
-use crate::broker::Broker;
+use apis::Broker;
 use crate::node::errands::Errands;
 use metadata::MetadataVersion;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
@@ -34,8 +34,8 @@ impl Listing {
             return;
         }
         self.next = Some(now.plus_millis(CHECK_MS));
-        let image = broker.image();
-        let listed = image.controller(broker.node_id);
+        let image = broker.context.image();
+        let listed = image.controller(broker.context.node_id);
         let has_records = image.metadata_version().is_some_and(MetadataVersion::has_controller_registration);
         if !has_records || listed.is_some_and(|listed| listed.incarnation_id == request.incarnation_id) {
             return;
@@ -61,7 +61,7 @@ pub(super) async fn register_controller(
     broker: &Broker,
     request: &ControllerRegistrationRequest<'static>,
 ) -> Result<(), Refusal> {
-    let response = broker.controller.ask_wherever(0, request, TIMEOUT).await?;
+    let response = broker.context.controller.ask_wherever(0, request, TIMEOUT).await?;
     match ErrorCode::from_code(response.error_code).unwrap_or(ErrorCode::UnknownServerError) {
         // Before metadata.version 3.7-IV0 Kafka's controllers keep no registrations, and the node serves without one.
         ErrorCode::None | ErrorCode::UnsupportedVersion => Ok(()),

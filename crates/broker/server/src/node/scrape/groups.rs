@@ -1,8 +1,9 @@
 //! How far groups are behind, under the names of kafka_exporter, of kminion, and our own: how many records a reader of
 //! committed ones would still get, not a difference of offsets.
 
-use crate::broker::Broker;
-use crate::lag::{self, Place};
+use apis::Broker;
+use coordinator_runtime::lag;
+use coordinator_runtime::lag::Place;
 use consumer_lag::history::Sum;
 use group_coordinator::Reading;
 use std::collections::BTreeMap;
@@ -14,15 +15,15 @@ use types::Timestamp;
 /// Writes what is known of the groups that this node coordinates, and looks at no more than `places_max` partitions.
 /// Returns those that it has looked at.
 pub(super) async fn write(broker: &Arc<Broker>, places_max: usize, out: &mut Exposition) -> Vec<Place> {
-    let groups = lag::groups(broker, |_| true);
+    let groups = lag::groups(&broker.coordinators, |_| true);
     let all = groups.iter().flat_map(|(id, reading)| lag::places(id, reading));
     let mut places: Vec<Place> = all.take(places_max).collect();
-    lag::count(broker, &mut places, false).await;
+    lag::count(&broker.coordinators, &mut places, false).await;
     places.sort_by(|one, other| {
         (&one.group, &one.topic, one.partition).cmp(&(&other.group, &other.topic, other.partition))
     });
     of_groups(broker, &groups, out);
-    of_topics(&places, broker.clock.wall(), out);
+    of_topics(&places, broker.context.clock.wall(), out);
     let lags = places.iter().filter_map(|place| Some((labels(place), place.count.records?)));
     out.write("kafka_consumergroup_lag", lags);
     let committed = places.iter().map(|place| (labels(place), committed(place).unwrap_or(-1)));
@@ -51,7 +52,7 @@ fn of_groups(broker: &Broker, groups: &[(Arc<str>, Reading)], out: &mut Expositi
     }
     let info = groups.iter().map(|(id, reading)| {
         let Reading { protocol, protocol_type, state, .. } = reading;
-        ([&broker.node_id as &dyn Display, id, protocol, protocol_type, state], 1)
+        ([&broker.context.node_id as &dyn Display, id, protocol, protocol_type, state], 1)
     });
     out.write("kminion_kafka_consumer_group_info", info);
 }

@@ -49,7 +49,9 @@ fn memory_bytes(status: &str, field: &str) -> Option<u64> {
 
 #[cfg(test)]
 mod tests {
-    use super::{cpu_seconds, memory_bytes, started};
+    use super::cpu_seconds;
+    use super::memory_bytes;
+    use super::started;
 
     #[test]
     fn proc_is_read_as_linux_writes_it() {

@@ -7,9 +7,10 @@
 //!   Fetch without session and partitions, and gets the answer at once. Else a new leader's first acks=all could wait
 //!   for `replica.fetch.wait.max.ms`. Apache Kafka answers a nudge with nothing, and its followers send none.
 
-use super::plan::{Plan, Target};
-use crate::broker::Broker;
-use crate::partitions::partition::Signal;
+use super::plan::Plan;
+use super::plan::Target;
+use crate::Broker;
+use partition::partition::Signal;
 use parking_lot::Mutex;
 use replication::PartitionKey;
 use std::sync::{Arc, Weak};
@@ -21,7 +22,7 @@ const SWEEPS: u32 = 6;
 
 /// The waiting fetches of followers. The limits on connections and on their pipelines bound the list.
 #[derive(Default)]
-pub(crate) struct FollowerFetches(Mutex<Vec<Entry>>);
+pub struct FollowerFetches(Mutex<Vec<Entry>>);
 
 struct Entry {
     follower: NodeId,
@@ -59,10 +60,10 @@ pub(super) fn nudge(broker: &Broker, follower: NodeId) {
 /// Lets partitions rest of which the follower has everything. Each comes with the log start that the follower is told.
 pub(super) fn rest(broker: &Arc<Broker>, plan: &Plan, quiet: &[(&Target, Offset)]) {
     let (Some(follower), Some(session), false) = (plan.follower, plan.kind.session(), quiet.is_empty()) else { return };
-    let lag_max = Duration::from_millis(broker.config.number("replica.lag.time.max.ms").unsigned_abs());
+    let lag_max = Duration::from_millis(broker.context.config.number("replica.lag.time.max.ms").unsigned_abs());
     // In the session first: a partition may change, and wake itself there, as soon as it has its signal.
     let keys = quiet.iter().map(|(target, _)| &target.key);
-    broker.sessions.lock().rest(session, keys, broker.clock.monotonic(), lag_max / SWEEPS);
+    broker.sessions.lock().rest(session, keys, broker.context.clock.monotonic(), lag_max / SWEEPS);
     for (target, log_start) in quiet {
         let (weak, key) = (Arc::downgrade(broker), target.key.clone());
         let signal = Signal::calling(move || wake(&weak, session, &key));

@@ -1,7 +1,8 @@
 //! The partitions that a Fetch asks for, after its session and its topics' names or ids are resolved.
 
-use crate::broker::Broker;
-use crate::partitions::partition::{Isolation, Partition};
+use crate::Broker;
+use partition::partition::Isolation;
+use partition::partition::Partition;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use metadata::BrokerRegistration;
@@ -84,7 +85,7 @@ impl Plan {
             forgotten: forgotten(request, uses_ids),
             uses_ids,
         };
-        let (kind, partitions) = broker.sessions.lock().begin(broker.clock.monotonic(), session)?;
+        let (kind, partitions) = broker.sessions.lock().begin(broker.context.clock.monotonic(), session)?;
         let state = &request.replica_state;
         let (replica, epoch) =
             if version >= 15 { (state.replica_id, state.replica_epoch) } else { (request.replica_id, -1) };
@@ -92,7 +93,7 @@ impl Plan {
         let follower = (replica >= 0).then_some(Follower { node: NodeId(replica), broker_epoch: BrokerEpoch(epoch) });
         let of_quota = if follower.is_some() { usize::MAX } else { broker.throttle.answer_bytes_max(caller) };
         let bytes_max =
-            usize::try_from(request.max_bytes).unwrap_or(0).min(broker.config.fetch_bytes_max).min(of_quota);
+            usize::try_from(request.max_bytes).unwrap_or(0).min(broker.context.config.fetch_bytes_max).min(of_quota);
         let mut rights = Rights::new(broker, caller, follower.is_some());
         Ok(Plan {
             is_repeated: matches!(kind, FetchKind::Incremental(_)) && request.topics.is_empty(),
@@ -113,7 +114,7 @@ impl Plan {
             follower,
             is_consumer: replica == CONSUMER,
             place: Some(&*request.rack_id)
-                .filter(|rack| follower.is_none() && !rack.is_empty() && broker.config.reads_by_rack)
+                .filter(|rack| follower.is_none() && !rack.is_empty() && broker.context.config.reads_by_rack)
                 .map(|rack| Place { rack: rack.to_owned(), listener: caller.listener().to_owned() }),
             from_leader: follower.is_some() || version < RACKS_SINCE,
         })
@@ -183,7 +184,7 @@ impl<'a> Rights<'a> {
         if let Some((_, known)) = self.last.as_ref().filter(|(last, _)| last == topic) {
             return known.clone();
         }
-        let image = self.broker.quorum.borrowed_image();
+        let image = self.broker.context.quorum.borrowed_image();
         let checked = match topic {
             SessionTopic::Id(id) => self.caller.check_topic_id(Operation::Read, &image, *id),
             SessionTopic::Name(name) => self.caller.check(Operation::Read, Resource::topic(name)),
@@ -195,8 +196,8 @@ impl<'a> Rights<'a> {
 
 fn target(broker: &Broker, allowed: Result<(), Refusal>, key: PartitionKey, asked: PartitionRequest) -> Target {
     let partition = allowed.and_then(|()| match &key.0 {
-        SessionTopic::Id(id) => broker.partition_by_id(*id, key.1),
-        SessionTopic::Name(name) => broker.partition_by_name(name, key.1),
+        SessionTopic::Id(id) => broker.manager.partition_by_id(*id, key.1),
+        SessionTopic::Name(name) => broker.manager.partition_by_name(name, key.1),
     });
     Target {
         key,

@@ -1,13 +1,15 @@
 //! Builds the answer of a Fetch: what the session has to be told, records as file ranges or, when they are few, as
 //! bytes.
 
-use super::plan::{Plan, Target};
-use super::{Attempt, followers};
-use crate::broker::Broker;
-use crate::partitions::partition::ReadOutcome;
-use crate::request::answer::FileRange;
+use super::plan::Plan;
+use super::plan::Target;
+use super::Attempt;
+use super::followers;
+use crate::Broker;
+use partition::partition::ReadOutcome;
+use network::FileRange;
 use crate::request::caller::Caller;
-use crate::tiers;
+use remote_log_runtime as tiers;
 use log_dirs::SegmentFile;
 use network::Outgoing;
 use protocol::messages::fetch_response::{
@@ -68,14 +70,14 @@ pub(super) fn encode(broker: &Arc<Broker>, caller: &Caller, plan: &Plan, attempt
     if plan.follower.is_none() {
         response.node_endpoints = node_endpoints(broker, caller, &leaders);
     }
-    broker.metrics.fetched_bytes.add(bytes as u64);
+    broker.context.metrics.fetched_bytes.add(bytes as u64);
     let answer = caller.encode(&response, files)?;
     Ok(Outgoing { is_for_node: plan.follower.is_some(), ..answer })
 }
 
 /// Where the leaders are that the answer names, so that the client need not ask (KIP-951).
 fn node_endpoints(broker: &Broker, caller: &Caller, leaders: &BTreeSet<i32>) -> Vec<NodeEndpoint<'static>> {
-    let endpoints = broker.endpoints_of(caller.listener(), leaders).into_iter();
+    let endpoints = broker.context.endpoints_of(caller.listener(), leaders).into_iter();
     endpoints
         .map(|endpoint| NodeEndpoint {
             node_id: endpoint.node.0,
@@ -215,7 +217,7 @@ fn refused(broker: &Broker, caller: &Caller, target: &Target, refusal: &Refusal)
 fn leader(broker: &Broker, target: &Target) -> Option<(NodeId, LeaderEpoch)> {
     match (&target.partition, &target.key.0) {
         (Ok(partition), _) => Some(partition.leader()),
-        (Err(_), SessionTopic::Id(id)) => broker.leader_of(*id, "", target.key.1),
-        (Err(_), SessionTopic::Name(name)) => broker.leader_of(Uuid::ZERO, name, target.key.1),
+        (Err(_), SessionTopic::Id(id)) => broker.context.leader_of(*id, "", target.key.1),
+        (Err(_), SessionTopic::Name(name)) => broker.context.leader_of(Uuid::ZERO, name, target.key.1),
     }
 }

@@ -5,9 +5,12 @@
 
 use super::Attempt;
 use super::plan::Plan;
-use crate::broker::Broker;
-use crate::request::timers::Timers;
-use crate::tiers::{self, TieredRecords, Wanted, wait_max};
+use crate::Broker;
+use network::Timers;
+use remote_log_runtime as tiers;
+use remote_log_runtime::TieredRecords;
+use remote_log_runtime::Wanted;
+use remote_log_runtime::wait_max;
 use std::sync::Arc;
 use tokio::task::JoinHandle;
 use types::{ErrorCode, Monotonic, Refusal};
@@ -39,17 +42,17 @@ pub(super) async fn bring(
             left -= bytes_max;
         }
     }
-    let until = broker.clock.monotonic().plus_millis(i64::try_from(wait_max(broker).as_millis()).unwrap_or(i64::MAX));
+    let until = broker.context.clock.monotonic().plus_millis(i64::try_from(wait_max(&broker.manager).as_millis()).unwrap_or(i64::MAX));
     let mut has_failed = false;
     for (at, reading) in readings {
         let read = match reading {
-            Ok(reading) => timers.within(until.since(broker.clock.monotonic()), reading).await,
+            Ok(reading) => timers.within(until.since(broker.context.clock.monotonic()), reading).await,
             Err(refusal) => Some(Ok(Err(refusal))),
         };
         match read {
             None => tracing::debug!("tiered storage is slow: its records come with a later fetch"),
             Some(Ok(Ok(TieredRecords { records, aborted }))) => {
-                broker.metrics.tiers.read_bytes.add(records.len() as u64);
+                broker.context.metrics.tiers.read_bytes.add(records.len() as u64);
                 attempt.bytes += records.len();
                 if let Ok(outcome) = &mut attempt.outcomes[at] {
                     (outcome.fetched, outcome.aborted) = (Some(records).filter(|records| !records.is_empty()), aborted);
@@ -60,7 +63,7 @@ pub(super) async fn bring(
                     |_| Refusal::new(ErrorCode::UnknownServerError, "a read of tiered storage broke an invariant");
                 let refusal = failed.map_err(broken).and_then(|read| read.map(drop)).err();
                 has_failed = true;
-                broker.metrics.tiers.read_failures.add(1);
+                broker.context.metrics.tiers.read_failures.add(1);
                 if let (Some(refusal), Ok(partition)) = (refusal, &plan.targets[at].partition) {
                     tracing::warn!(partition = %partition.tp, offset = %plan.targets[at].offset, %refusal, "a consumer cannot be served");
                     attempt.outcomes[at] = Err(refusal);
@@ -69,7 +72,7 @@ pub(super) async fn bring(
         }
     }
     if has_failed && attempt.bytes == 0 {
-        tiers::pause_after_failure(broker, timers, deadline).await;
+        tiers::pause_after_failure(&broker.manager, timers, deadline).await;
     }
     attempt
 }
@@ -78,5 +81,5 @@ fn begin(broker: &Broker, plan: &Plan, at: usize, bytes_max: usize, at_least_one
     let target = &plan.targets[at];
     let partition = Arc::clone(target.partition.as_ref().map_err(Clone::clone)?);
     let (offset, isolation) = (target.offset, plan.isolation);
-    tiers::begin(broker, Wanted { partition, offset, bytes_max, at_least_one, isolation })
+    tiers::begin(&broker.manager, broker.tiers.as_ref(), Wanted { partition, offset, bytes_max, at_least_one, isolation })
 }

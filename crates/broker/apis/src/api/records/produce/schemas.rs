@@ -1,93 +1,57 @@
-//! Topics whose records have to name a schema of theirs (`confluent.value.schema.validation`, and the same for keys):
-//! a batch with any other record is refused whole, before anything of it is appended.
+//! Checks that records name a registered schema, where the topic requires it (`confluent.value.schema.validation` and
+//! `confluent.key.schema.validation`). One bad record rejects its whole batch.
 //!
-//! A producer registers a schema and writes with it at once, so what is not known here may be known elsewhere: before
-//! a batch is refused the registry is read to its end.
+//! A producer may use a schema right after registering it elsewhere. So before a batch is rejected, the registry's topic
+//! is read to its end and the batch is checked again.
 
-use super::{find, may_write};
-use crate::broker::Broker;
-use crate::partitions::partition::Partition;
+use super::{Resolved, batches};
+use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::schemas::Judge;
+use partition::partition::Partition;
 use protocol::messages::produce_request::ProduceRequest;
 use protocol::wire::Records;
 use record::{BatchView, DECOMPRESSED_BATCH_BYTES_MAX, Rejection};
-use std::collections::BTreeMap;
 use std::ops::ControlFlow;
 use types::ErrorCode;
 
-/// More single errors than this say nothing new, and each costs memory.
+/// The maximum number of record errors in the response for one batch.
 const RECORD_ERRORS_MAX: usize = 100;
 
-/// Batches that are refused for their schemas, by topic and partition as they stand in the request.
-pub(super) type Refused = BTreeMap<(usize, usize), Rejection>;
-
-/// A look at the schemas that a request's records name.
-#[derive(Default)]
-pub(super) struct Check {
-    pub(super) refused: Refused,
-    /// A record that is refused may be right by now.
-    is_open: bool,
-}
-
-impl Check {
-    /// By the schemas that are known here. On most nodes no topic asks for any, and this is one look at a field.
-    pub(super) fn of(broker: &Broker, caller: &Caller, request: &ProduceRequest<'_>) -> Check {
-        if !broker.partitions.want_schemas() {
-            return Check::default();
-        }
-        let refused = look(broker, caller, request);
-        Check { is_open: !refused.is_empty(), refused }
-    }
-
-    pub(super) fn is_settled(&self) -> bool {
-        !self.is_open
-    }
-
-    /// Looks again, by all schemas that were registered until now.
-    pub(super) async fn settle(&mut self, broker: &Broker, caller: &Caller, request: &ProduceRequest<'_>) {
-        let Some(schemas) = broker.schemas.get().filter(|_| self.is_open) else { return };
-        match schemas.catch_up().await {
-            Ok(()) => self.refused = look(broker, caller, request),
-            Err(why) => self.refused.values_mut().for_each(|rejection| {
-                // Producers send the batch again after this error.
-                let message = format!("the schemas of its topic cannot be looked up now: {why}");
-                *rejection = Rejection { code: ErrorCode::NotEnoughReplicas, message, record_errors: Vec::new() };
-            }),
-        }
-        self.is_open = false;
-    }
-}
-
-fn look(broker: &Broker, caller: &Caller, request: &ProduceRequest<'_>) -> Refused {
-    let mut refused = Refused::new();
-    // As for the validation of batches: one request does not make a node look through more than one batch may hold.
+/// Sets or clears the schema error of each target, by the schemas that this node knows now.
+pub(super) fn check(broker: &Broker, caller: &Caller, request: &ProduceRequest<'_>, targets: &mut [Resolved]) {
+    // As in validation, one request may decompress no more than one batch may.
     let mut bytes_left = DECOMPRESSED_BATCH_BYTES_MAX;
-    for (at, topic) in request.topic_data.iter().enumerate() {
-        for (index, data) in topic.partition_data.iter().enumerate() {
-            // Whatever else is wrong is told when the batch is appended.
-            let Records::Bytes(bytes) = &data.records else { continue };
-            let Ok(partition) = find(broker, caller, topic, data) else { continue };
-            let parts = partition.wants_schemas();
-            if parts == (false, false) || may_write(broker, caller, topic).is_err() {
-                continue;
+    for (data, resolved) in batches(request).zip(targets) {
+        // The append reports everything else that is wrong with a batch.
+        let (Records::Bytes(bytes), Ok(target)) = (&data.records, resolved) else { continue };
+        let (partition, parts) = (&target.partition, target.partition.wants_schemas());
+        let batch = (parts != (false, false)).then(|| BatchView::parse(bytes).ok()).flatten();
+        let rejection = batch.and_then(|(batch, _)| match broker.schemas.get() {
+            Some(schemas) => judged(&batch, schemas.judge(&partition.tp.topic, parts), partition, caller, &mut bytes_left),
+            None => Some(retriable("the topic's records have to name schemas, and this node knows none yet".to_owned())),
+        });
+        target.schema_error = rejection.map(Box::new);
+    }
+}
+
+/// If a batch was rejected, reads the newest schemas and checks again.
+pub(super) async fn check_again(broker: &Broker, caller: &Caller, request: &ProduceRequest<'_>, targets: &mut [Resolved]) {
+    let has_errors = targets.iter().flatten().any(|target| target.schema_error.is_some());
+    let Some(schemas) = broker.schemas.get().filter(|_| has_errors) else { return };
+    match schemas.catch_up().await {
+        Ok(()) => check(broker, caller, request, targets),
+        Err(error) => {
+            for rejection in targets.iter_mut().flatten().filter_map(|target| target.schema_error.as_mut()) {
+                **rejection = retriable(format!("the schemas of its topic cannot be looked up now: {error}"));
             }
-            let Ok((batch, _)) = BatchView::parse(bytes) else { continue };
-            let rejection = match broker.schemas.get() {
-                Some(schemas) => {
-                    let judge = schemas.judge(&partition.tp.topic, parts);
-                    judged(&batch, judge, &partition, caller, &mut bytes_left)
-                }
-                None => Some(Rejection {
-                    code: ErrorCode::NotEnoughReplicas,
-                    message: "the topic's records have to name schemas, and this node knows none yet".to_owned(),
-                    record_errors: Vec::new(),
-                }),
-            };
-            refused.extend(rejection.map(|rejection| ((at, index), rejection)));
         }
     }
-    refused
+}
+
+/// Returns a rejection after which producers send the batch again.
+fn retriable(message: String) -> Rejection {
+    Rejection { code: ErrorCode::NotEnoughReplicas, message, record_errors: Vec::new() }
 }
 
 fn judged(

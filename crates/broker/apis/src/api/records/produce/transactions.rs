@@ -1,118 +1,89 @@
-//! The first batch that a transaction writes to a partition (KIP-890): its coordinator has to know of the partition, or
-//! it would never be told that the transaction is over, and readers of committed records would wait for ever.
+//! Verifies the first batch that a transaction writes to a partition (KIP-890). If the coordinator did not know the
+//! partition, it would never write a marker there, and `read_committed` consumers would wait forever.
 
-use super::{find, may_write};
-use crate::api::transactions::membership::{Joining, is_moving, join};
-use crate::broker::Broker;
+use super::{Resolved, batches};
+use crate::api::transactions::membership::{Joining, join};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use coordinator_core::Transaction;
-use partition_log::NewTransaction;
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::coordinators::is_moving;
+use node_context::{NodeContext, broker_config};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest};
 use protocol::wire::Records;
 use record::BatchHeader;
 use std::collections::BTreeMap;
 use types::{ErrorCode, Refusal};
 
-/// From this version on the leader adds the partition for the client.
+/// From this version on, the leader adds the partition to the transaction for the client.
 const ADDS_SINCE: i16 = 12;
-/// From this version on clients know TRANSACTION_ABORTABLE.
+/// From this version on, clients know TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 11;
 
-/// Where a batch stands in its request: topic and partition.
-type Place = (usize, usize);
-
-/// Outcomes for the batches with which transactions begin in a partition. A batch without an entry belongs to a
-/// transaction that has written to its partition before, or to none.
-pub(super) type Settled = BTreeMap<Place, Result<Option<NewTransaction>, Refusal>>;
-
-/// A batch that the coordinator is asked about: its place in the request and its partition.
-type Asked = (Place, (Box<str>, i32), NewTransaction);
-
-/// The batches of a request with which transactions begin in their partitions.
-#[derive(Default)]
-pub(super) struct Beginning {
-    id: String,
-    /// The coordinator has to be asked about these.
-    open: BTreeMap<Transaction, Vec<Asked>>,
-    pub(super) settled: Settled,
+/// Checks that the caller may use the request's transactional ID, if any batch is transactional.
+pub(super) fn authorize(caller: &Caller, request: &ProduceRequest<'_>) -> Result<(), Refusal> {
+    if batches(request).all(|data| transactional(data).is_none()) {
+        return Ok(());
+    }
+    let Some(id) = &request.transactional_id else {
+        let message = "a transactional batch came without its producer's transactional id";
+        return Err(Refusal::new(ErrorCode::TransactionalIdAuthorizationFailed, message));
+    };
+    caller.check(Operation::Write, Resource::transactional_id(id))
 }
 
-impl Beginning {
-    /// Looks at the batches of a request.
-    ///
-    /// # Errors
-    /// TRANSACTIONAL_ID_AUTHORIZATION_FAILED when one is of a transaction and the request does not say whose, or the
-    /// caller may not write to that: nothing of it is appended.
-    pub(super) fn of(broker: &Broker, caller: &Caller, request: &ProduceRequest<'_>) -> Result<Beginning, Refusal> {
-        let (mut beginning, mut is_authorized) = (Beginning::default(), false);
-        for (at, topic) in request.topic_data.iter().enumerate() {
-            for (index, data) in topic.partition_data.iter().enumerate() {
-                let Some(header) = transactional(data) else { continue };
-                let Some(id) = &request.transactional_id else {
-                    let why = "a transactional batch came without its producer's transactional id";
-                    return Err(Refusal::new(ErrorCode::TransactionalIdAuthorizationFailed, why));
-                };
-                if !is_authorized {
-                    caller.check(Operation::Write, Resource::transactional_id(id))?;
-                    is_authorized = true;
-                }
-                if may_write(broker, caller, topic).is_err() {
-                    continue;
-                }
-                // Other faults of the batch are found when it is appended.
-                let Ok(partition) = find(broker, caller, topic, data) else { continue };
-                if broker.is_internal(&partition.tp.topic) {
-                    continue;
-                }
-                let producer = (header.producer_id, header.producer_epoch);
-                match partition.new_transaction(producer, caller.version() >= ADDS_SINCE) {
-                    Ok(None) => {}
-                    Ok(Some(new)) if must_ask(broker, caller) => {
-                        id.as_ref().clone_into(&mut beginning.id);
-                        let name = (Box::from(&*partition.tp.topic), partition.tp.partition.0);
-                        beginning.open.entry(producer).or_default().push(((at, index), name, new));
-                    }
-                    Ok(Some(new)) => drop(beginning.settled.insert((at, index), Ok(Some(new)))),
-                    Err(refusal) if refusal.code == ErrorCode::InvalidProducerEpoch => {
-                        beginning.settled.insert((at, index), Err(refusal));
-                    }
-                    // Another node leads, which is told with that one's address.
-                    Err(_) => {}
-                }
-            }
+/// Marks the batches that start a transaction in their partition.
+pub(super) fn find_new(context: &NodeContext, caller: &Caller, request: &ProduceRequest<'_>, targets: &mut [Resolved]) {
+    for (data, resolved) in batches(request).zip(targets) {
+        let (Some(header), Ok(target)) = (transactional(data), &mut *resolved) else { continue };
+        if context.is_internal(&target.partition.tp.topic) {
+            continue;
         }
-        Ok(beginning)
+        let producer = (header.producer_id, header.producer_epoch);
+        match target.partition.new_transaction(producer, caller.version() >= ADDS_SINCE) {
+            Ok(new) => {
+                target.unverified = (new.is_some() && needs_coordinator(context, caller)).then_some(producer);
+                target.new_transaction = new;
+            }
+            Err(refusal) if refusal.code == ErrorCode::InvalidProducerEpoch => *resolved = Err(refusal.into()),
+            // Another node leads the partition. The append reports that, with the leader's address.
+            Err(_) => {}
+        }
     }
+}
 
-    /// Whether nobody has to be asked.
-    pub(super) fn is_settled(&self) -> bool {
-        self.open.is_empty()
+/// Asks the coordinator about all unverified batches, with one request for each producer.
+pub(super) async fn verify(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    request: &ProduceRequest<'_>,
+    targets: &mut [Resolved],
+) {
+    let mut by_producer: BTreeMap<_, Vec<&mut Resolved>> = BTreeMap::new();
+    for resolved in targets {
+        if let Some(producer) = resolved.as_mut().ok().and_then(|target| target.unverified.take()) {
+            by_producer.entry(producer).or_default().push(resolved);
+        }
     }
-
-    /// Asks the coordinator about all that is open.
-    pub(super) async fn ask(&mut self, broker: &Broker, caller: &Caller) {
-        for (producer, batches) in std::mem::take(&mut self.open) {
-            let partitions = batches.iter().map(|(_, name, _)| name.clone()).collect();
-            let adds = caller.version() >= ADDS_SINCE;
-            let codes = join(broker, &Joining { id: &self.id, producer, partitions, adds }).await;
-            for ((place, _, new), code) in batches.into_iter().zip(codes) {
-                let outcome = match code {
-                    ErrorCode::None => Ok(Some(new)),
-                    code => Err(refusal(code, caller.version())),
-                };
-                self.settled.insert(place, outcome);
+    let (id, adds) = (request.transactional_id.as_deref().unwrap_or_default(), caller.version() >= ADDS_SINCE);
+    for (producer, targets) in by_producer {
+        let names = targets.iter().filter_map(|resolved| resolved.as_ref().ok()).map(|target| &target.partition.tp);
+        let partitions = names.map(|tp| (Box::from(&*tp.topic), tp.partition.0)).collect();
+        let mut codes = join(coordinators, &Joining { id, producer, partitions, adds }).await.into_iter();
+        for resolved in targets {
+            match codes.next().unwrap_or(ErrorCode::UnknownServerError) {
+                ErrorCode::None => {}
+                code => *resolved = Err(refusal(code, caller.version()).into()),
             }
         }
     }
 }
 
-/// Whether the coordinator has a say. An old client that was not asked to name its partitions may be trusted to have.
-fn must_ask(broker: &Broker, caller: &Caller) -> bool {
+/// Returns whether the coordinator must be asked. With verification disabled, an older client is trusted to have added
+/// the partition itself.
+fn needs_coordinator(context: &NodeContext, caller: &Caller) -> bool {
     let verifies = || {
-        let image = broker.quorum.borrowed_image();
-        let value = crate::broker::broker_config(&broker.config, &image, "transaction.partition.verification.enable");
-        value.as_deref() != Some("false")
+        let image = context.quorum.borrowed_image();
+        broker_config(&context.config, &image, "transaction.partition.verification.enable").as_deref() != Some("false")
     };
     caller.version() >= ADDS_SINCE || verifies()
 }

@@ -1,13 +1,16 @@
 //! Builds the answer of a ShareFetch: records as file ranges or, when they are few, as bytes, and what became of the
 //! acknowledgements.
 
-use super::read::{Attempt, Source, Taken};
-use super::{Plan, message};
+use super::read::Attempt;
+use super::read::Source;
+use super::read::Taken;
+use super::Plan;
+use super::message;
 use crate::api::shares::acknowledged::Told;
-use crate::broker::Broker;
-use crate::request::answer::FileRange;
+use crate::Broker;
+use network::FileRange;
 use crate::request::caller::Caller;
-use crate::tiers;
+use remote_log_runtime as tiers;
 use log_dirs::SegmentFile;
 use network::Outgoing;
 use protocol::messages::share_fetch_response::{
@@ -62,7 +65,7 @@ pub(super) fn encode(
         acknowledge(&mut data, Some(said));
         push(&mut response, place, data);
     }
-    let endpoints = broker.endpoints_of(caller.listener(), &leaders).into_iter().map(|endpoint| NodeEndpoint {
+    let endpoints = broker.context.endpoints_of(caller.listener(), &leaders).into_iter().map(|endpoint| NodeEndpoint {
         node_id: endpoint.node.0,
         host: Cow::Owned(endpoint.host),
         port: endpoint.port,
@@ -70,7 +73,7 @@ pub(super) fn encode(
         ..NodeEndpoint::default()
     });
     response.node_endpoints = endpoints.collect();
-    broker.metrics.fetched_bytes.add(bytes);
+    broker.context.metrics.fetched_bytes.add(bytes);
     caller.encode(&response, files)
 }
 
@@ -140,7 +143,7 @@ fn refuse(
     data.error_code = code.code();
     data.error_message = message(refusal);
     if matches!(refusal.code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
-        && let Some((leader, epoch)) = broker.leader_of(place.0, "", place.1)
+        && let Some((leader, epoch)) = broker.context.leader_of(place.0, "", place.1)
     {
         data.current_leader =
             LeaderIdAndEpoch { leader_id: leader.0, leader_epoch: epoch.0, ..LeaderIdAndEpoch::default() };

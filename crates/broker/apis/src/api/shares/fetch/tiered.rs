@@ -1,9 +1,12 @@
 //! Records that a share group has come to, and that are in tiered storage only.
 
 use super::Plan;
-use crate::broker::Broker;
+use crate::Broker;
 use crate::request::caller::Caller;
-use crate::tiers::{self, TieredRecords, Wanted, wait_max};
+use remote_log_runtime as tiers;
+use remote_log_runtime::TieredRecords;
+use remote_log_runtime::Wanted;
+use remote_log_runtime::wait_max;
 use share_coordinator::sessions::Place;
 use std::sync::Arc;
 use types::{ErrorCode, Offset, Refusal};
@@ -21,7 +24,7 @@ pub(super) struct Brought {
 /// Fetches the records from an offset on: none when the store takes too long.
 pub(super) async fn bring(broker: &Broker, caller: &Caller, plan: &Plan, (place, from): (Place, i64)) -> Brought {
     let read = match begin(broker, plan, place, from) {
-        Ok(reading) => match caller.timers().within(wait_max(broker), reading).await {
+        Ok(reading) => match caller.timers().within(wait_max(&broker.manager), reading).await {
             None => Ok(TieredRecords::default()),
             Some(read) => read.unwrap_or_else(|_| {
                 Err(Refusal::new(ErrorCode::UnknownServerError, "a read of tiered storage broke an invariant"))
@@ -30,9 +33,9 @@ pub(super) async fn bring(broker: &Broker, caller: &Caller, plan: &Plan, (place,
         Err(refusal) => Err(refusal),
     };
     match &read {
-        Ok(read) => broker.metrics.tiers.read_bytes.add(read.records.len() as u64),
+        Ok(read) => broker.context.metrics.tiers.read_bytes.add(read.records.len() as u64),
         Err(refusal) => {
-            broker.metrics.tiers.read_failures.add(1);
+            broker.context.metrics.tiers.read_failures.add(1);
             tracing::warn!(group = %plan.group, offset = from, %refusal, "a share group cannot be served");
         }
     }
@@ -49,5 +52,5 @@ fn begin(
     let partition = Arc::clone(&target.held.as_ref().map_err(Clone::clone)?.partition);
     let (offset, bytes_max) = (Offset(from), plan.bytes_max.min(BYTES_MAX));
     let isolation = plan.settings.isolation;
-    tiers::begin(broker, Wanted { partition, offset, bytes_max, at_least_one: true, isolation })
+    tiers::begin(&broker.manager, broker.tiers.as_ref(), Wanted { partition, offset, bytes_max, at_least_one: true, isolation })
 }

@@ -1,10 +1,9 @@
 //! Where partitions end, on this node and on others: what a share group has left to read counts up to there.
 
-use crate::broker::Broker;
-use crate::partitions::partition::Isolation;
-use crate::replicas::address_of;
+use crate::Broker;
+use partition::partition::Isolation;
 use crate::request::commits::Commits;
-use crate::request::timers::Timers;
+use network::Timers;
 use group_coordinator::share::Places;
 use network::PeerError;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
@@ -33,9 +32,9 @@ pub(super) async fn offsets(
     let (mut ends, mut others) = (Ends::new(), BTreeMap::<NodeId, Vec<(Place, &str)>>::new());
     for (topic, (name, partitions)) in places {
         for place in partitions.iter().map(|index| (*topic, *index)).filter(|place| is_asked(*place)) {
-            match broker.leader_of(place.0, "", place.1) {
-                Some((leader, _)) if leader == broker.node_id => {
-                    let found = broker.partition_by_id(place.0, place.1);
+            match broker.context.leader_of(place.0, "", place.1) {
+                Some((leader, _)) if leader == broker.context.node_id => {
+                    let found = broker.manager.partition_by_id(place.0, place.1);
                     found.iter().for_each(|here| commits.add(Arc::clone(here)));
                     own.push((place, found));
                 }
@@ -66,7 +65,7 @@ pub(super) async fn offsets(
 }
 
 async fn ask(broker: &Broker, leader: NodeId, places: &[(Place, &str)], ends: &mut Ends) -> Result<(), PeerError> {
-    let address = address_of(broker, leader).ok_or(PeerError::Gone)?;
+    let address = broker.context.address_of(leader).ok_or(PeerError::Gone)?;
     let (mut topics, mut ids) = (BTreeMap::<&str, Vec<ListOffsetsPartition>>::new(), BTreeMap::<&str, Uuid>::new());
     for ((id, index), name) in places {
         let asked = ListOffsetsPartition { partition_index: *index, timestamp: LATEST, ..Default::default() };
@@ -79,7 +78,7 @@ async fn ask(broker: &Broker, leader: NodeId, places: &[(Place, &str)], ends: &m
         ..ListOffsetsTopic::default()
     });
     let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..ListOffsetsRequest::default() };
-    let told = broker.lanes.observation.exchange(&address, &request, VERSION, TIMEOUT, |response| {
+    let told = broker.context.lanes.observation.exchange(&address, &request, VERSION, TIMEOUT, |response| {
         for topic in response.topics {
             let Some(id) = ids.get(&*topic.name) else { continue };
             for one in topic.partitions {

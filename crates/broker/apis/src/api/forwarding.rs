@@ -1,0 +1,117 @@
+//! Passes a client's request to the active controller, on this node or on another (KIP-590).
+
+use crate::api::envelope;
+use crate::request::caller::Caller;
+use crate::request::changes;
+use controller::ControllerRequest;
+use metadata::MetadataImage;
+use node_context::NodeContext;
+use protocol::wire::{Encode, Request, Response};
+use raft_runtime::Asker;
+use std::time::Duration;
+use tokio::time::Instant;
+use types::{ErrorCode, Refusal};
+
+/// Between two looks for an active controller, while one is elected.
+const ELECTION_PAUSE: Duration = Duration::from_millis(20);
+/// A decision of so many records has needed much memory for a moment.
+const MANY_RECORDS: usize = 256;
+
+/// Asks the controller for a caller, and waits until its decision is committed and published. The log tells of each
+/// change.
+pub(crate) async fn ask_controller<R>(
+    context: &NodeContext,
+    caller: &Caller,
+    timeout_ms: i32,
+    version: i16,
+    request: &R,
+) -> Result<R::Response<'static>, Refusal>
+where
+    R: ControllerRequest + Encode,
+    R::Response<'static>: Response,
+{
+    if timeout_ms <= 0 {
+        return Err(Refusal::new(
+            ErrorCode::RequestTimedOut,
+            "the request allowed no time, so nothing was changed",
+        ));
+    }
+    let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
+    if !context.controller.is_here() {
+        return ask_elsewhere(context, caller, version, request, timeout).await;
+    }
+    let now = context.clock.monotonic();
+    let principal = caller.principal().to_string();
+    let spend = |partitions| caller.throttle().spend(caller, now, partitions);
+    let by = Asker { principal: &principal, host: Some(caller.address()), spend: &spend };
+    let mut changed = Vec::new();
+    let see = |before: &MetadataImage, records: &[_]| changed = changes::sentences(before, records);
+    let deadline = Instant::now() + timeout;
+    let decided = tokio::time::timeout_at(deadline, context.controller.ask_and_see(by, version, request, see)).await;
+    let busy =
+        |_| Refusal::new(ErrorCode::RequestTimedOut, "the controller is waiting for its disk; nothing was changed");
+    let (reply, decided) = decided.map_err(busy)??;
+    changes::log(caller, &changed);
+    let committed = tokio::time::timeout_at(deadline, context.controller.committed(decided)).await;
+    if decided.records >= MANY_RECORDS {
+        (context.release_memory)(true);
+    }
+    match committed {
+        Ok(committed) => committed.map(|()| reply),
+        Err(_) => {
+            let why =
+                "the change was decided but not committed within the request's timeout; it may still take effect";
+            Err(Refusal::new(ErrorCode::RequestTimedOut, why))
+        }
+    }
+}
+
+/// Sends a caller's request to the active controller, and does so again while there is none: a client notices
+/// nothing of an election.
+pub(crate) async fn ask_elsewhere<R>(
+    context: &NodeContext,
+    caller: &Caller,
+    version: i16,
+    request: &R,
+    timeout: Duration,
+) -> Result<R::Response<'static>, Refusal>
+where
+    R: Request + Encode,
+    R::Response<'static>: Response,
+{
+    // Another node's request is not sent on: that node looks for the controller itcontext.
+    if caller.is_on_controller_listener() {
+        return Err(Refusal::new(ErrorCode::NotController, "this node's controller is not the active one"));
+    }
+    let deadline = Instant::now() + timeout;
+    loop {
+        let left = deadline.saturating_duration_since(Instant::now());
+        let answer = forward(context, caller, version, request, left).await;
+        let is_undecided = match &answer {
+            Ok(response) => response.any_error(|code| code == ErrorCode::NotController.code()),
+            Err(refusal) => refusal.code == ErrorCode::NotController,
+        };
+        if !is_undecided || Instant::now() + ELECTION_PAUSE >= deadline {
+            return answer;
+        }
+        tokio::time::sleep(ELECTION_PAUSE).await;
+    }
+}
+
+/// Sends a caller's request on with the caller's rights, and the node's own requests as they are.
+async fn forward<R>(
+    context: &NodeContext,
+    caller: &Caller,
+    version: i16,
+    request: &R,
+    timeout: Duration,
+) -> Result<R::Response<'static>, Refusal>
+where
+    R: Request + Encode,
+{
+    if caller.is_node() {
+        return context.controller.forward(version, request, timeout).await;
+    }
+    let envelope = envelope::seal(caller, version, request)?;
+    envelope::unseal::<R>(version, &context.controller.forward(0, &envelope, timeout).await?)
+}

@@ -1,0 +1,98 @@
+//! Runs the group, transaction and share coordinators of a node, and what depends on them: share partitions, and the lag
+//! history of consumer groups.
+//!
+//! The coordinators' logic is in their own pure crates. This crate loads their state from the internal topics, appends
+//! their records, and sends their requests to other nodes.
+
+pub mod coordinators;
+pub mod lag;
+pub mod shares;
+
+use authorizer::Action;
+use coordinators::markers::{self, Tellings};
+use coordinators::{Cuts, Driver, GroupCoordinator, ProducerIds, ShareCoordinator, TransactionCoordinator};
+use lag::Histories;
+use node_context::NodeContext;
+use partition::ReplicaManager;
+use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
+use shares::Shares;
+use std::borrow::Cow;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+use types::{ErrorCode, Monotonic, ProducerId, Refusal};
+
+/// How long the controller may take to allocate producer IDs.
+const CONTROLLER_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// The group protocols that `group.coordinator.rebalance.protocols` enables besides the classic one.
+#[derive(Clone, Copy, Debug)]
+pub struct GroupProtocols {
+    /// KIP-848.
+    pub consumer: bool,
+    /// KIP-1071.
+    pub streams: bool,
+}
+
+/// The coordinators of a node.
+pub struct Coordinators {
+    /// The node.
+    pub context: Arc<NodeContext>,
+    /// Its partitions, including those of the internal topics.
+    pub manager: Arc<ReplicaManager>,
+    /// Wakes the coordinators' thread.
+    pub driver: Arc<Driver>,
+    /// Groups and their committed offsets.
+    pub groups: Arc<GroupCoordinator>,
+    /// The enabled group protocols.
+    pub group_protocols: GroupProtocols,
+    /// The lag of groups over time.
+    pub histories: Histories,
+    /// Transactions.
+    pub transactions: Arc<TransactionCoordinator>,
+    /// The transaction markers that are being written.
+    pub tellings: Tellings,
+    /// The block of producer IDs that this node hands out.
+    pub producer_ids: ProducerIds,
+    /// The persisted state of share groups.
+    pub share_states: Arc<ShareCoordinator>,
+    /// Deletes superseded records of that state.
+    pub share_cuts: Cuts,
+    /// The share partitions that this node leads.
+    pub shares: Arc<Shares>,
+    /// Authorizes a dead-letter write for the user who configured it, and records the decision in the audit log.
+    pub authorize_dead_letters: Box<dyn Fn(&Action<'_>) -> bool + Send + Sync>,
+}
+
+impl Coordinators {
+    /// Runs one iteration of the coordinators' thread, and returns when the next one is due.
+    pub fn drive(self: &Arc<Self>) -> Option<Monotonic> {
+        let next = [self.groups.drive(), self.transactions.drive(), self.share_states.drive()];
+        let next = next.into_iter().flatten().chain(self.shares.drive(self)).chain(self.share_cuts.drive(self)).min();
+        markers::go_on(self);
+        next
+    }
+
+    /// A producer id that was never given out.
+    ///
+    /// # Errors
+    /// Always COORDINATOR_LOAD_IN_PROGRESS, as in Kafka: an idempotent producer asks again upon that. NOT_CONTROLLER is
+    /// for good to some clients, and COORDINATOR_NOT_AVAILABLE lets them look for a coordinator that they have no key
+    /// for.
+    pub async fn next_producer_id(&self) -> Result<ProducerId, Refusal> {
+        let request = AllocateProducerIdsRequest {
+            broker_id: self.context.node_id.0,
+            broker_epoch: self.context.epoch.load(Ordering::Acquire),
+            ..AllocateProducerIdsRequest::default()
+        };
+        let later = |why: Cow<'static, str>| Refusal::new(ErrorCode::CoordinatorLoadInProgress, why);
+        let block = self.context.controller.ask_wherever(0, &request, CONTROLLER_TIMEOUT).await;
+        let block = block.map_err(|refusal| later(refusal.message))?;
+        if let Some(code) = ErrorCode::from_code(block.error_code).filter(|code| *code != ErrorCode::None) {
+            return Err(later(format!("the controller gives no producer ids: {code:?}").into()));
+        }
+        let first = block.producer_id_start;
+        let id = self.producer_ids.refill(first..first + i64::from(block.producer_id_len));
+        id.ok_or_else(|| later("an empty block of producer ids was allocated".into()))
+    }
+}

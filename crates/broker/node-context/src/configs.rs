@@ -1,0 +1,69 @@
+//! The values of configs, from the node's file and from the cluster's metadata.
+
+use crate::NodeContext;
+use config::{ConfigEntry, NodeConfig, Overrides, describe_broker, describe_client_metrics, describe_group, describe_topic};
+use metadata::MetadataImage;
+use quota::Window;
+use std::collections::BTreeMap;
+
+/// The type of a broker's configs among all that have some.
+pub const BROKER_CONFIGS: i8 = 4;
+/// The resource type of client metrics subscriptions.
+const CLIENT_METRICS: i8 = 16;
+
+/// The value in force of a broker's config: set for this broker, for all of them, in its file, or the default.
+pub fn broker_config(config: &NodeConfig, image: &MetadataImage, name: &str) -> Option<String> {
+    let set = |of: &str| {
+        image.configs(BROKER_CONFIGS, of).find(|(key, _)| *key == name).map(|(_, value)| value.trim().to_owned())
+    };
+    set(&config.node_id.to_string()).or_else(|| set("")).or_else(|| config.value(name).map(str::to_owned))
+}
+
+/// The time that quotas look at: a `prefix` of the configs' names says which.
+pub fn quota_window(config: &NodeConfig, prefix: &str) -> Window {
+    let number = |name: &str| config.number(&format!("{prefix}quota.window.{name}"));
+    let seconds = u32::try_from(number("size.seconds")).unwrap_or(1);
+    Window { samples: u32::try_from(number("num")).unwrap_or(1), sample_ms: seconds.saturating_mul(1_000) }
+}
+
+impl NodeContext {
+    fn configs(image: &MetadataImage, kind: i8, name: &str) -> BTreeMap<String, String> {
+        image.configs(kind, name).map(|(key, value)| (key.to_owned(), value.to_owned())).collect()
+    }
+
+    fn with_overrides<R>(&self, image: &MetadataImage, describe: impl FnOnce(Overrides<'_>) -> R) -> R {
+        let (broker, default_broker) =
+            (Self::configs(image, 4, &self.node_id.to_string()), Self::configs(image, 4, ""));
+        describe(Overrides { broker: &broker, default_broker: &default_broker, file: &self.config.set })
+    }
+
+    /// All configs of a topic.
+    pub fn topic_config_entries(&self, image: &MetadataImage, topic: &str) -> Vec<ConfigEntry> {
+        let own = Self::configs(image, 2, topic);
+        self.with_overrides(image, |node| describe_topic(&own, node))
+    }
+
+    /// All configs of this broker.
+    pub fn broker_config_entries(&self, image: &MetadataImage) -> Vec<ConfigEntry> {
+        self.with_overrides(image, describe_broker)
+    }
+
+    /// All configs of a group, whether there is such a group or not.
+    pub fn group_config_entries(&self, image: &MetadataImage, group: &str) -> Vec<ConfigEntry> {
+        let own = Self::configs(image, 32, group);
+        self.with_overrides(image, |node| describe_group(&own, node))
+    }
+
+    /// All configs of a subscription to clients' metrics, whether there is such a one or not.
+    pub fn client_metrics_entries(&self, image: &MetadataImage, name: &str) -> Vec<ConfigEntry> {
+        describe_client_metrics(&Self::configs(image, CLIENT_METRICS, name))
+    }
+
+    /// The configs that are set for all brokers.
+    pub fn default_broker_config_entries(&self, image: &MetadataImage) -> Vec<ConfigEntry> {
+        let none = BTreeMap::new();
+        let all = Self::configs(image, 4, "");
+        let entries = describe_broker(Overrides { broker: &none, default_broker: &all, file: &none });
+        entries.into_iter().filter(|entry| all.contains_key(&*entry.name)).collect()
+    }
+}

@@ -1,0 +1,106 @@
+//! Where brokers, controllers and partition leaders can be reached.
+
+use crate::NodeContext;
+use metadata::MetadataImage;
+use network::Address;
+use std::collections::{BTreeMap, BTreeSet};
+use types::{LeaderEpoch, NodeId, Uuid};
+
+/// The address of one listener of a node.
+#[derive(Clone, Debug)]
+pub struct NodeEndpoint {
+    /// The node's ID.
+    pub node: NodeId,
+    /// The listener's name.
+    pub listener: String,
+    /// The advertised host.
+    pub host: String,
+    /// The advertised port.
+    pub port: i32,
+    /// `broker.rack`.
+    pub rack: Option<String>,
+    /// Whether the controller has fenced the node.
+    pub fenced: bool,
+}
+
+impl NodeContext {
+    /// Returns the address of a broker's inter-broker listener.
+    pub fn address_of(&self, node: NodeId) -> Option<Address> {
+        let image = self.quorum.borrowed_image();
+        let (host, port) = image.broker(node)?.endpoint(&self.inter_broker_listener)?;
+        Some(Address { host: host.to_owned(), port })
+    }
+
+    /// The brokers that have a listener of this name.
+    pub fn endpoints(&self, image: &MetadataImage, listener: &str, fenced_too: bool) -> Vec<NodeEndpoint> {
+        let brokers = image.brokers().filter(|broker| fenced_too || !broker.is_fenced());
+        brokers
+            .filter_map(|broker| {
+                let (host, port) = broker.endpoint(listener)?;
+                Some(NodeEndpoint {
+                    node: broker.node(),
+                    listener: listener.to_owned(),
+                    host: host.to_owned(),
+                    port: i32::from(port),
+                    rack: broker.record.rack.as_deref().map(str::to_owned),
+                    fenced: broker.is_fenced(),
+                })
+            })
+            .collect()
+    }
+
+    /// The leader of a partition that another node may have. The topic is known by its id, or by name where that is
+    /// zero.
+    pub fn leader_of(&self, id: Uuid, name: &str, index: i32) -> Option<(NodeId, LeaderEpoch)> {
+        let image = self.quorum.borrowed_image();
+        let topic = if id == Uuid::ZERO { image.topics().by_name(name) } else { image.topics().by_id(id) };
+        topic?.partition(index).map(|partition| (partition.leader, partition.leader_epoch))
+    }
+
+    /// Where clients of a listener reach these brokers, for answers that name other leaders (KIP-951).
+    pub fn endpoints_of(&self, listener: &str, leaders: &BTreeSet<i32>) -> Vec<NodeEndpoint> {
+        if leaders.is_empty() {
+            return Vec::new();
+        }
+        let all = self.endpoints(&self.quorum.borrowed_image(), listener, false);
+        all.into_iter().filter(|endpoint| leaders.contains(&endpoint.node.0)).collect()
+    }
+
+    /// The controllers, as far as they can be reached: those that have registered, voters or not, and the voters.
+    pub fn controller_endpoints(&self) -> Vec<NodeEndpoint> {
+        let named = self.config.value("controller.listener.names").unwrap_or_default();
+        let Some(listener) = config::words(named).next().map(str::to_uppercase) else {
+            // A node that is alone and has one port cannot be reached as a controller.
+            return self.controllers.clone();
+        };
+        let endpoint = |node: NodeId, host: String, port: u16| {
+            let (listener, port) = (listener.clone(), i32::from(port));
+            (node, NodeEndpoint { node, listener, host, port, rack: None, fenced: false })
+        };
+        let voters = self.quorum.status().voters.into_iter().filter_map(|voter| {
+            let Address { host, port } = voter.address?;
+            Some(endpoint(voter.node, host, port))
+        });
+        let mut all: BTreeMap<NodeId, NodeEndpoint> = voters.collect();
+        all.extend(self.image().controllers().filter_map(|controller| {
+            let endpoint_named = controller.end_points.iter().find(|endpoint| *endpoint.name == *listener);
+            let found = endpoint_named.or(controller.end_points.first())?;
+            Some(endpoint(NodeId(controller.controller_id), found.host.to_string(), found.port))
+        }));
+        all.extend(self.controllers.first().map(|own| (own.node, own.clone())));
+        all.into_values().collect()
+    }
+
+    /// A broker that lives: clients send it what is for the controller, and it forwards.
+    pub fn any_alive_broker(&self, image: &MetadataImage) -> NodeId {
+        if image.is_alive(self.node_id) {
+            return self.node_id;
+        }
+        image.brokers().find(|broker| !broker.is_fenced()).map_or(NodeId::NONE, metadata::BrokerRegistration::node)
+    }
+
+    /// The leader of the metadata quorum.
+    pub fn leader_of_quorum(&self) -> NodeId {
+        self.quorum.status().leader
+    }
+}

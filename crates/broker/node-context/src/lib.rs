@@ -1,0 +1,120 @@
+//! The identity of a node and its view of the cluster, which every subsystem of the broker needs.
+//!
+//! The subsystems form a chain, and each holds the ones before it: [`NodeContext`], then `ReplicaManager` in
+//! `partition`, then `Coordinators` in `coordinator-runtime`, then `Broker` in `apis`. A function takes the first one
+//! that has what it needs, so its signature shows what it can touch.
+
+mod configs;
+mod endpoints;
+mod halt;
+mod peers;
+mod yield_budget;
+
+pub use configs::{BROKER_CONFIGS, broker_config, quota_window};
+pub use endpoints::NodeEndpoint;
+pub use halt::{Halt, Vital};
+pub use peers::Lanes;
+pub use yield_budget::Pace;
+
+use config::NodeConfig;
+use metadata::MetadataImage;
+use parking_lot::Mutex;
+use raft_runtime::{ControllerLink, MetadataQuorum};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU8, Ordering};
+use telemetry::Metrics;
+use types::{Clock, ErrorCode, NodeId, Refusal, SeededRng, TopicPartition, Uuid};
+
+/// The topic that stores the lag history of consumer groups.
+pub const GROUP_LAG_TOPIC: &str = "__thalweg_group_lag";
+/// The version of the CreateTopics requests that a node sends for its internal topics.
+pub const CREATE_TOPICS_VERSION: i16 = 7;
+
+/// How far a node is in its life, as all of its parts see it.
+pub mod stage {
+    /// The controller has not let the broker serve yet: clients are sent away.
+    pub const STARTING: u8 = 0;
+    /// The broker serves clients.
+    pub const SERVING: u8 = 1;
+    /// The broker wants to stop, and serves until its partitions have other leaders.
+    pub const LEAVING: u8 = 2;
+    /// The controller lets it go.
+    pub const FREE: u8 = 3;
+}
+
+/// A node as a member of its cluster.
+pub struct NodeContext {
+    /// `node.id`.
+    pub node_id: NodeId,
+    /// The cluster ID from `meta.properties`.
+    pub cluster_id: String,
+    /// The node's static configuration.
+    pub config: Arc<NodeConfig>,
+    /// The real clock, or the simulator's.
+    pub clock: Arc<dyn Clock>,
+    /// The node's metrics.
+    pub metrics: Arc<Metrics>,
+    /// The source of values that clients must not guess.
+    pub secrets: Mutex<SeededRng>,
+    /// The metadata log and its committed image.
+    pub quorum: Arc<MetadataQuorum>,
+    /// Sends requests to the active controller, on this node or another.
+    pub controller: ControllerLink,
+    /// The connections to other nodes.
+    pub lanes: Lanes,
+    /// The name of the listener on which brokers reach each other.
+    pub inter_broker_listener: String,
+    /// This node's controller listeners, with their bound ports.
+    pub controllers: Vec<NodeEndpoint>,
+    /// The broker epoch of the current registration.
+    pub epoch: AtomicI64,
+    /// One of the constants in [`stage`].
+    pub stage: AtomicU8,
+    /// Whether clients are served.
+    pub ready: AtomicBool,
+    /// The reason why the node must exit, once there is one.
+    pub halt: Halt,
+    /// Returns free memory to the operating system: all of it, or only what has been free for a while.
+    pub release_memory: fn(all: bool),
+}
+
+impl NodeContext {
+    /// A secret that was never used.
+    pub fn secret(&self) -> (u64, u64) {
+        let mut secrets = self.secrets.lock();
+        (secrets.next_u64(), secrets.next_u64())
+    }
+
+    /// The newest committed metadata.
+    pub fn image(&self) -> Arc<MetadataImage> {
+        self.quorum.image()
+    }
+
+    /// A partition's topic id and index.
+    pub fn key_of(&self, tp: &TopicPartition) -> Result<(Uuid, i32), Refusal> {
+        let image = self.quorum.borrowed_image();
+        let topic = image.topics().by_name(&tp.topic);
+        let gone = || Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted");
+        Ok((topic.ok_or_else(gone)?.id(), tp.partition.0))
+    }
+
+    /// Whether clients that subscribe to patterns are to leave the topic out.
+    pub fn is_told_internal(&self, topic: &str) -> bool {
+        self.is_internal(topic) || topic == GROUP_LAG_TOPIC
+    }
+
+    /// Whether only brokers write to the topic.
+    pub fn is_internal(&self, topic: &str) -> bool {
+        metadata::is_internal_topic(topic)
+    }
+
+    /// Whether the broker has ever been let serve. Before, what it knows of partitions may be long over.
+    pub fn has_begun(&self) -> bool {
+        self.stage.load(Ordering::Relaxed) != stage::STARTING
+    }
+
+    /// Whether clients are served.
+    pub fn is_ready(&self) -> bool {
+        self.ready.load(Ordering::Acquire)
+    }
+}

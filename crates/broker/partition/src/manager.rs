@@ -1,0 +1,102 @@
+//! Finds the partitions of this node, and reports on its log directories.
+
+use crate::ReplicaManager;
+use crate::partition::Partition;
+use crate::partition::Signal;
+use log_dirs::LogDirHandle;
+use network::Timers;
+use node_context::broker_config;
+use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
+use std::sync::Arc;
+use std::sync::atomic::Ordering;
+use types::{ErrorCode, Monotonic, Refusal, Uuid};
+
+impl ReplicaManager {
+    /// A partition that this node should have, by its topic's name.
+    pub fn partition_by_name(&self, topic: &str, index: i32) -> Result<Arc<Partition>, Refusal> {
+        let image = self.context.quorum.borrowed_image();
+        let found = image.topics().by_name(topic);
+        let id = found.filter(|topic| topic.partition(index).is_some()).map(metadata::TopicImage::id);
+        let id = id.ok_or_else(|| {
+            let shown = telemetry::shown(topic);
+            Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("partition {shown}-{index} does not exist"))
+        })?;
+        self.hosted(id, index)
+    }
+
+    /// A partition that this node should have, by its topic's id.
+    pub fn partition_by_id(&self, id: Uuid, index: i32) -> Result<Arc<Partition>, Refusal> {
+        if let Some(partition) = self.partitions.get(id, index) {
+            return Ok(partition);
+        }
+        match self.context.quorum.borrowed_image().topics().by_id(id) {
+            None => Err(Refusal::new(ErrorCode::UnknownTopicId, format!("topic id {id} does not exist"))),
+            Some(topic) if topic.partition(index).is_none() => {
+                let why = format!("partition {}-{index} does not exist", topic.name());
+                Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, why))
+            }
+            Some(_) => self.hosted(id, index),
+        }
+    }
+
+    fn hosted(&self, id: Uuid, index: i32) -> Result<Arc<Partition>, Refusal> {
+        if let Some(partition) = self.partitions.get(id, index) {
+            return Ok(partition);
+        }
+        let image = self.context.quorum.borrowed_image();
+        let registration = image.topics().by_id(id).and_then(|topic| topic.partition(index));
+        if registration.is_some_and(|registration| !registration.replicas.contains(&self.context.node_id)) {
+            let why = format!("node {} has no replica of this partition", self.context.node_id);
+            return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, why));
+        }
+        Err(Refusal::new(ErrorCode::KafkaStorageError, "the partition's log could not be opened: see the node's log"))
+    }
+
+    /// Waits for `signal` until `deadline`; false when the deadline came first.
+    pub async fn wait(&self, timers: &Timers, signal: &Signal, deadline: Monotonic) -> bool {
+        let left = deadline.since(self.context.clock.monotonic());
+        if left.is_zero() {
+            return false;
+        }
+        timers.within(left, signal.notified()).await.is_some()
+    }
+
+    /// The heartbeat that this broker sends to the controller again and again.
+    pub fn heartbeat(&self, offline: &[Uuid]) -> BrokerHeartbeatRequest {
+        BrokerHeartbeatRequest {
+            broker_id: self.context.node_id.0,
+            broker_epoch: self.context.epoch.load(Ordering::Acquire),
+            current_metadata_offset: self.context.quorum.borrowed_image().provenance().offset.0,
+            offline_log_dirs: offline.to_vec(),
+            cordoned_log_dirs: Some(self.cordoned_dirs()),
+            ..BrokerHeartbeatRequest::default()
+        }
+    }
+
+    /// The ids of the log dirs that get no new replicas, in their order: those that `cordoned.log.dirs` names.
+    pub fn cordoned_dirs(&self) -> Vec<Uuid> {
+        let named = broker_config(&self.context.config, &self.context.quorum.borrowed_image(), "cordoned.log.dirs").unwrap_or_default();
+        let named: Vec<&str> = config::words(&named).collect();
+        let is_named = |dir: &&LogDirHandle| {
+            named.contains(&"*") || named.iter().any(|path| std::path::Path::new(path) == dir.dir.path())
+        };
+        let cordoned = self.log_dirs.iter().filter(is_named);
+        cordoned.filter_map(|dir| dir.dir.meta().directory_id).collect()
+    }
+
+    /// The ids of the log dirs that have failed, as far as they are known.
+    pub fn offline_dirs(&self) -> Vec<Uuid> {
+        let offline = self.log_dirs.iter().filter(|dir| dir.is_offline());
+        offline.filter_map(|dir| dir.dir.meta().directory_id).collect()
+    }
+
+    /// The reason why the node is unhealthy, if it is.
+    pub fn unhealthy(&self) -> Option<String> {
+        let offline: Vec<_> = self.log_dirs
+            .iter()
+            .filter(|dir| dir.is_offline())
+            .map(|dir| dir.dir.path().display().to_string())
+            .collect();
+        (!offline.is_empty()).then(|| format!("offline log dirs: {}", offline.join(", ")))
+    }
+}
