@@ -11,7 +11,7 @@ use network::{Address, Answered, Gone, Outbound, PeerError, Peers, Reply, Watch}
 use partition_log::{FaultyMemDisk, MetaProperties};
 use protocol::metadata_record::MetadataRecord;
 use record::control::{Voter, VoterEndpoint, Voters};
-use server::{Environment, InTurn, Lanes, Network, SteppedNode};
+use server::{Environment, Network, PeerConnections, SequentialExecutor, SteppedNode};
 use std::future::Future;
 use std::path::Path;
 use std::pin::Pin;
@@ -81,8 +81,8 @@ pub(crate) fn environment(disk: &FaultyMemDisk, clock: &Arc<InputClock>) -> Envi
         clock: Arc::clone(clock) as Arc<dyn Clock>,
         disk: Arc::new(disk.clone()),
         network: Network::Frames,
-        workers: Arc::new(InTurn),
-        lanes: Some(Lanes::shared(&(Arc::new(Unreachable) as Arc<dyn Peers>))),
+        workers: Arc::new(SequentialExecutor),
+        lanes: Some(PeerConnections::shared(&(Arc::new(Unreachable) as Arc<dyn Peers>))),
         tiers: None,
         write_ahead_bytes: partition_log::AREA_BYTES,
         seed: 7,

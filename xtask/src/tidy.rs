@@ -1,9 +1,10 @@
-//! Checks on the repository itself that no compiler makes: layers, lengths, manners of tests, paths that the docs name,
+//! Checks on the repository itself that no compiler makes: layers, import cycles, lengths, manners of tests, paths that the docs name,
 //! hosts.
 //!
 //! Every rule is a pure function from text to [`Finding`]s, so each has tests for what it must catch and what it must
 //! let pass. Tidy knows nothing of git beyond the list of files, and never changes one.
 
+mod cycles;
 mod docs;
 mod layers;
 mod lengths;
@@ -71,6 +72,7 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
         findings.extend(manners::check(file));
         findings.extend(manifests::check(file));
     }
+    findings.extend(cycles::check(&files));
     findings.extend(manifests::silent_tests(&files));
     findings.extend(prose::check(&files, allowed));
     findings.extend(docs::check(&files, &|path| root.join(path).exists()));

@@ -1,10 +1,10 @@
 //! The APIs, a folder for each subject and a file for each API: it takes what it needs of the node and a decoded
 //! request, and gives a reply.
 
-use crate::Broker;
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
 use network::Reply;
+use node_context::NodeContext;
 use protocol::wire::{Encode, Response};
 use std::sync::Arc;
 
@@ -24,14 +24,15 @@ pub(crate) fn check_named(named: usize) -> Result<(), String> {
 }
 
 /// Lets the controller decide on a request, and answers with what it says.
-fn ask_controller<R>(broker: &Arc<Broker>, caller: &Caller, timeout_ms: i32, request: R) -> Reply
+fn ask_controller<R>(context: &Arc<NodeContext>, caller: &Caller, timeout_ms: i32, request: R) -> Reply
 where
     R: ControllerRequest + Encode + 'static,
     R::Response<'static>: Response,
 {
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let (context, caller) = (Arc::clone(context), caller.clone());
     Reply::Later(Box::pin(async move {
-        let outcome = crate::api::forwarding::ask_controller(&broker.context, &caller, timeout_ms, caller.version(), &request).await;
+        let outcome =
+            crate::api::forwarding::ask_controller(&context, &caller, timeout_ms, caller.version(), &request).await;
         caller.later(&outcome.unwrap_or_else(|refusal| request.refused(caller.version(), &refusal)))
     }))
 }
@@ -39,7 +40,7 @@ where
 /// As [`ask_controller`], for a request of which parts were refused before: `finish` adds them to the answer. When
 /// nothing `is_left` of it, the controller is not asked.
 fn ask_controller_for_rest<R>(
-    broker: &Arc<Broker>,
+    context: &Arc<NodeContext>,
     caller: &Caller,
     timeout_ms: i32,
     (request, is_left): (R, bool),
@@ -49,11 +50,12 @@ where
     R: ControllerRequest + Encode + 'static,
     R::Response<'static>: Response + Default,
 {
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let (context, caller) = (Arc::clone(context), caller.clone());
     Reply::Later(Box::pin(async move {
         let mut response = R::Response::default();
         if is_left {
-            let outcome = crate::api::forwarding::ask_controller(&broker.context, &caller, timeout_ms, caller.version(), &request).await;
+            let outcome =
+                crate::api::forwarding::ask_controller(&context, &caller, timeout_ms, caller.version(), &request).await;
             response = outcome.unwrap_or_else(|refusal| request.refused(caller.version(), &refusal));
         }
         finish(&caller, &mut response);
@@ -61,22 +63,23 @@ where
     }))
 }
 
-pub mod cluster;
-pub mod configs;
+pub(crate) mod cluster;
+pub(crate) mod configs;
 mod dispatch;
 pub(crate) mod envelope;
 mod forwarding;
-pub mod groups;
+pub(crate) mod groups;
 pub(crate) mod nodes;
-pub mod records;
+pub(crate) mod records;
 mod refusals;
 pub mod service;
-pub mod shares;
-pub mod topics;
-pub mod transactions;
+pub(crate) mod shares;
+pub(crate) mod topics;
+pub(crate) mod transactions;
 
 pub use dispatch::served_apis;
-pub use dispatch::{is_served_on, served_versions};
+pub(crate) use dispatch::{is_served_on, served_versions};
+pub use records::fetch::FollowerFetches;
 
 #[cfg(test)]
 mod tests {

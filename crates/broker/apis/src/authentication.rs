@@ -6,8 +6,6 @@
 pub(crate) mod login;
 mod tokens;
 
-use node_context::BROKER_CONFIGS;
-use crate::Broker;
 use arc_swap::ArcSwap;
 use auth::{
     Accounts, BearerToken, MappingRules, Mechanism, ScramCredential, ScramHash, Secret, TokenKey, login_module, subject,
@@ -15,6 +13,8 @@ use auth::{
 use config::{Listener, NodeConfig, SecurityProtocol};
 use metadata::MetadataImage;
 use network::{ClientSecurity, Peer, TlsServer, TlsSettings, random_text};
+use node_context::BROKER_CONFIGS;
+use node_context::NodeContext;
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -36,6 +36,7 @@ pub struct Authentication {
     is_closed: AtomicBool,
     /// Protects the connections to other brokers, and to controllers.
     pub to_brokers: Option<Arc<ClientSecurity>>,
+    /// The TLS and SASL settings for connections to controllers.
     pub to_controllers: Option<Arc<ClientSecurity>>,
     /// `connection.failed.authentication.delay.ms`: guesses are slow (KIP-306).
     pub(crate) failure_delay: Duration,
@@ -213,14 +214,19 @@ impl Authentication {
     }
 
     /// The users of a mechanism, as they are now.
-    fn accounts<'b>(&'b self, broker: &'b Broker, listener: &str, mechanism: Mechanism) -> Option<KnownUsers<'b>> {
+    fn accounts<'b>(
+        &'b self,
+        context: &'b NodeContext,
+        listener: &str,
+        mechanism: Mechanism,
+    ) -> Option<KnownUsers<'b>> {
         let login = Arc::clone(self.listeners.load().get(listener)?);
         login.mechanisms.contains_key(&mechanism).then(|| KnownUsers {
             login,
             mechanism,
-            image: broker.context.image(),
+            image: context.image(),
             authentication: self,
-            now_ms: broker.context.clock.wall().0,
+            now_ms: context.clock.wall().0,
         })
     }
 }

@@ -14,12 +14,12 @@ use network::RequestMemory;
 use node_context::NodeContext;
 use parking_lot::Mutex;
 use partition::ReplicaManager;
-use remote_log_runtime::Tiers;
+use remote_log_runtime::RemoteLogManager;
 use replica_fetcher::Replicas;
 use replication::FetchSessions;
-use request::authorization::Rights;
+use request::authorization::Authorization;
 use request::departed::Departed;
-use request::liveness::Living;
+use request::liveness::LivenessProbes;
 use request::pushed::Pushed;
 use request::schemas::RecordSchemas;
 use request::throttle::Throttle;
@@ -36,11 +36,11 @@ pub struct Broker {
     /// Its replica fetchers and ISR changes.
     pub replicas: Arc<Replicas>,
     /// Tiered storage, if it is enabled.
-    pub tiers: Option<Arc<Tiers>>,
+    pub tiers: Option<Arc<RemoteLogManager>>,
     /// Authenticates connections.
     pub authentication: Arc<Authentication>,
     /// Authorizes requests.
-    pub rights: Arc<Rights>,
+    pub rights: Arc<Authorization>,
     /// Enforces client quotas.
     pub throttle: Arc<Throttle>,
     /// Limits the memory of requests that are still arriving.
@@ -52,7 +52,7 @@ pub struct Broker {
     /// The metrics that clients push (KIP-714).
     pub pushed: Pushed,
     /// The liveness probes that metadata requests are waiting for.
-    pub living: Living,
+    pub living: LivenessProbes,
     /// The recently fenced brokers.
     pub departed: Arc<Departed>,
     /// The registered schemas, for topics that validate records.

@@ -3,6 +3,7 @@
 
 pub mod answer;
 pub mod audit;
+pub mod authorization;
 pub(crate) mod caller;
 pub mod changes;
 pub(crate) mod commits;
@@ -10,7 +11,6 @@ pub mod departed;
 pub(crate) mod leadership;
 pub mod liveness;
 pub mod pushed;
-pub mod authorization;
 pub mod schemas;
 pub mod session;
 pub mod throttle;

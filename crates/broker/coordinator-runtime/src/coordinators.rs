@@ -6,7 +6,6 @@
 //! thread, which loads shards and fires deadlines. Lock order: shard, then partition; a partition calls its observer
 //! with no lock held.
 
-mod pruning;
 mod driver;
 mod groups;
 mod host;
@@ -14,25 +13,26 @@ mod load;
 pub mod markers;
 mod outbox;
 mod producer_ids;
+mod pruning;
 mod shares;
 mod transactions;
 
-pub use pruning::Cuts;
 pub use driver::Driver;
 pub use groups::{GroupCoordinator, group_settings};
 pub use outbox::{Errand, Outbox};
 pub use producer_ids::ProducerIds;
+pub use pruning::StatePruning;
 pub use shares::{ShareCoordinator, share_settings};
 pub use transactions::{TransactionCoordinator, transaction_settings};
 
 use partition::partition::Signal;
 
-use partition::Partitions;
-use partition::partition::Partition;
 use coordinator_core::{Effects, Machine, Now, Ticket};
 use host::Host;
 use metadata::{Changes, MetadataImage};
 use parking_lot::RwLock;
+use partition::Partitions;
+use partition::partition::Partition;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};
@@ -77,7 +77,7 @@ pub struct Coordinator<M: Hosted> {
 }
 
 impl<M: Hosted> Coordinator<M> {
-    pub fn new(
+    pub(crate) fn new(
         clock: Arc<dyn Clock>,
         partitions: Arc<Partitions>,
         metrics: Arc<Metrics>,
@@ -222,7 +222,7 @@ impl<M: Hosted> Coordinator<M> {
     }
 
     /// Shows the machines that are loaded, each with its index.
-    pub fn see(&self, mut see: impl FnMut(i32, &M)) {
+    pub(crate) fn see(&self, mut see: impl FnMut(i32, &M)) {
         let hosts: Vec<(i32, Arc<Host<M>>)> =
             self.hosts.read().iter().map(|(index, host)| (*index, Arc::clone(host))).collect();
         hosts.into_iter().for_each(|(index, host)| host.see(|machine| see(index, machine)));
@@ -261,7 +261,6 @@ impl<M: Hosted> Coordinator<M> {
 fn is_of_interest(changes: &Changes) -> bool {
     !changes.topics.is_empty() || !changes.configs.is_empty() || changes.features
 }
-
 
 /// Whether another coordinator, or the same one a moment later, may say something else.
 pub fn is_moving(code: ErrorCode) -> bool {

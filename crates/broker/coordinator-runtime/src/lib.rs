@@ -9,8 +9,8 @@ pub mod lag;
 pub mod shares;
 
 use authorizer::Action;
-use coordinators::markers::{self, Tellings};
-use coordinators::{Cuts, Driver, GroupCoordinator, ProducerIds, ShareCoordinator, TransactionCoordinator};
+use coordinators::markers::{self, PendingTxnMarkers};
+use coordinators::{Driver, GroupCoordinator, ProducerIds, ShareCoordinator, StatePruning, TransactionCoordinator};
 use lag::Histories;
 use node_context::NodeContext;
 use partition::ReplicaManager;
@@ -51,13 +51,13 @@ pub struct Coordinators {
     /// Transactions.
     pub transactions: Arc<TransactionCoordinator>,
     /// The transaction markers that are being written.
-    pub tellings: Tellings,
+    pub pending_markers: PendingTxnMarkers,
     /// The block of producer IDs that this node hands out.
     pub producer_ids: ProducerIds,
     /// The persisted state of share groups.
     pub share_states: Arc<ShareCoordinator>,
     /// Deletes superseded records of that state.
-    pub share_cuts: Cuts,
+    pub share_pruning: StatePruning,
     /// The share partitions that this node leads.
     pub shares: Arc<Shares>,
     /// Authorizes a dead-letter write for the user who configured it, and records the decision in the audit log.
@@ -68,7 +68,8 @@ impl Coordinators {
     /// Runs one iteration of the coordinators' thread, and returns when the next one is due.
     pub fn drive(self: &Arc<Self>) -> Option<Monotonic> {
         let next = [self.groups.drive(), self.transactions.drive(), self.share_states.drive()];
-        let next = next.into_iter().flatten().chain(self.shares.drive(self)).chain(self.share_cuts.drive(self)).min();
+        let next =
+            next.into_iter().flatten().chain(self.shares.drive(self)).chain(self.share_pruning.drive(self)).min();
         markers::go_on(self);
         next
     }

@@ -6,8 +6,8 @@
 //! Lock order: sessions, partitions, one partition's state, then the partition itself.
 
 mod connection;
-mod held;
 mod dead_letters;
+mod held;
 pub mod persister;
 mod settings;
 
@@ -37,6 +37,7 @@ pub struct Shares {
 }
 
 impl Shares {
+    /// Creates the state of a node without share partitions.
     pub fn new(config: &Arc<NodeConfig>) -> Arc<Self> {
         let sessions_max = usize::try_from(config.number("group.share.max.share.sessions")).unwrap_or(usize::MAX);
         Arc::new(Self {
@@ -49,6 +50,7 @@ impl Shares {
         })
     }
 
+    /// Locks the share sessions.
     pub fn sessions(&self) -> MutexGuard<'_, Sessions> {
         self.sessions.lock()
     }

@@ -1,7 +1,9 @@
 //! The values of configs, from the node's file and from the cluster's metadata.
 
 use crate::NodeContext;
-use config::{ConfigEntry, NodeConfig, Overrides, describe_broker, describe_client_metrics, describe_group, describe_topic};
+use config::{
+    ConfigEntry, NodeConfig, Overrides, describe_broker, describe_client_metrics, describe_group, describe_topic,
+};
 use metadata::MetadataImage;
 use quota::Window;
 use std::collections::BTreeMap;

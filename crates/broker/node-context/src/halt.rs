@@ -23,6 +23,7 @@ impl Halt {
         self.0.get_or_init(|| reason);
     }
 
+    /// Returns why the node has halted, if it has.
     pub fn reason(&self) -> Option<String> {
         self.0.get().cloned()
     }

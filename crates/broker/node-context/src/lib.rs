@@ -13,8 +13,8 @@ mod yield_budget;
 pub use configs::{BROKER_CONFIGS, broker_config, quota_window};
 pub use endpoints::NodeEndpoint;
 pub use halt::{Halt, Vital};
-pub use peers::Lanes;
-pub use yield_budget::Pace;
+pub use peers::PeerConnections;
+pub use yield_budget::YieldBudget;
 
 use config::NodeConfig;
 use metadata::MetadataImage;
@@ -61,7 +61,7 @@ pub struct NodeContext {
     /// Sends requests to the active controller, on this node or another.
     pub controller: ControllerLink,
     /// The connections to other nodes.
-    pub lanes: Lanes,
+    pub lanes: PeerConnections,
     /// The name of the listener on which brokers reach each other.
     pub inter_broker_listener: String,
     /// This node's controller listeners, with their bound ports.

@@ -6,7 +6,7 @@ use std::sync::Arc;
 /// The connections of a node to the others. A node answers the requests of one connection in their order, so requests
 /// that may wait there have a connection apart from those that must not.
 #[derive(Clone, Debug)]
-pub struct Lanes {
+pub struct PeerConnections {
     /// For the quorum's votes and records.
     pub quorum: Arc<dyn Peers>,
     /// For signs of life of brokers. Their timeout is short, and ends the connection.
@@ -31,11 +31,11 @@ pub struct Lanes {
     pub observation: Arc<dyn Peers>,
 }
 
-impl Lanes {
+impl PeerConnections {
     /// Sends every kind of request through the same `peers`.
-    pub fn shared(peers: &Arc<dyn Peers>) -> Lanes {
+    pub fn shared(peers: &Arc<dyn Peers>) -> PeerConnections {
         let lane = || Arc::clone(peers);
-        Lanes {
+        PeerConnections {
             quorum: lane(),
             controller: lane(),
             heartbeats: lane(),

@@ -8,15 +8,15 @@ use types::{Clock, Monotonic};
 const TURN_MS_MAX: i64 = 1;
 
 /// When the turn began.
-pub struct Pace {
+pub struct YieldBudget {
     clock: Arc<dyn Clock>,
     until: Monotonic,
 }
 
-impl Pace {
+impl YieldBudget {
     /// A turn begins now.
-    pub fn new(clock: &Arc<dyn Clock>) -> Pace {
-        Pace { clock: Arc::clone(clock), until: clock.monotonic().plus_millis(TURN_MS_MAX) }
+    pub fn new(clock: &Arc<dyn Clock>) -> YieldBudget {
+        YieldBudget { clock: Arc::clone(clock), until: clock.monotonic().plus_millis(TURN_MS_MAX) }
     }
 
     /// After each piece of the work: lets others run when the turn is over.

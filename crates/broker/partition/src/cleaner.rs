@@ -7,7 +7,9 @@ use crate::ReplicaManager;
 use crate::flush::checkpoint;
 use crate::partition::Partition;
 use pace::Paced;
-use partition_log::{CleanLimits, Cleaning, CleaningPlan, CleaningTally, Dirt, Pace, ReadError, checkpoint_name};
+use partition_log::{
+    CleanLimits, Cleaning, CleaningPlan, CleaningTally, Dirt, ReadError, Pace, checkpoint_name,
+};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;
@@ -64,7 +66,9 @@ fn clean(
     partition: &Arc<Partition>,
     thread: Thread<'_>,
 ) -> Result<CleaningTally, ReadError> {
-    let Some(plan) = partition.plan_cleaning(manager.context.clock.wall())? else { return Ok(CleaningTally::default()) };
+    let Some(plan) = partition.plan_cleaning(manager.context.clock.wall())? else {
+        return Ok(CleaningTally::default());
+    };
     match carry_out(manager, at, partition, &plan, thread) {
         Err(error) if partition.has_left(&plan) && may_come_of_leaving(&error) => {
             tracing::debug!(partition = %partition.tp, %error, "a cleaning is given up");

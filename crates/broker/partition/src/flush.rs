@@ -6,11 +6,11 @@ use crate::ReplicaManager;
 use crate::partition::Partition;
 use log_dirs::LogDirHandle;
 use log_dirs::Wanted;
+use partition_log::{Committed, SyncTicket};
 use partition_log::{DiskError, OffsetCheckpoint, checkpoint_name};
 use raft_runtime::METADATA_TOPIC;
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use partition_log::{Committed, SyncTicket};
 use telemetry::Metrics;
 use types::{Clock, Offset, TopicPartition};
 
@@ -109,7 +109,8 @@ pub fn checkpoint(manager: &ReplicaManager, at: usize, name: &str) -> Result<(),
     let handle = &manager.log_dirs[at];
     // Asked before the checkpoint's lock is taken: the publisher holds the quorum, and may wait for that lock.
     let is_metadata_dir = handle.dir.path() == manager.context.config.metadata_log_dir;
-    let metadata = (name == checkpoint_name::RECOVERY_POINT && is_metadata_dir).then(|| manager.context.quorum.recovery_point());
+    let metadata =
+        (name == checkpoint_name::RECOVERY_POINT && is_metadata_dir).then(|| manager.context.quorum.recovery_point());
     let mut partitions = Vec::new();
     let checkpoint = handle.store_checkpoint(name, || {
         partitions = manager.partitions.in_dir(at);
@@ -128,7 +129,12 @@ pub fn checkpoint(manager: &ReplicaManager, at: usize, name: &str) -> Result<(),
     Ok(())
 }
 
-fn partitions_checkpoint(manager: &ReplicaManager, at: usize, name: &str, partitions: &[Arc<Partition>]) -> OffsetCheckpoint {
+fn partitions_checkpoint(
+    manager: &ReplicaManager,
+    at: usize,
+    name: &str,
+    partitions: &[Arc<Partition>],
+) -> OffsetCheckpoint {
     let mut offsets: BTreeMap<TopicPartition, Offset> = BTreeMap::new();
     let open = partitions.iter().map(|partition| (partition.tp.clone(), partition.checkpoints()));
     // A partition whose log is being opened is in both lists: the open log knows better.

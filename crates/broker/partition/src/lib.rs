@@ -1,14 +1,14 @@
 //! The partitions of this node, and how they follow the metadata: made, elected, reconfigured, removed.
 
-mod preload;
+mod assignments;
 pub mod cleaner;
 pub mod flush;
 mod manager;
-mod assignments;
 mod moves;
 mod opening;
 pub mod partition;
 mod placement;
+mod preload;
 mod removal;
 
 use crate::partition::Checkpoints;
@@ -32,10 +32,10 @@ use std::sync::{Arc, OnceLock};
 use telemetry::TopicTraffic;
 use types::{Clock, NodeId, Offset, SeededRng, TopicPartition, Uuid};
 
-pub use preload::{Ahead, Workers};
 pub use moves::{Left, REST, has_short_name};
 pub use partition::PartitionView;
 pub use placement::Folders;
+pub use preload::{Preloader, Workers};
 
 /// The replicas on this node and the disks that they are on, as Kafka's `ReplicaManager`.
 pub struct ReplicaManager {
@@ -60,15 +60,20 @@ pub struct DisabledSafetyChecks {
     pub skip_lost_replica_wait: types::NegativeControl,
 }
 
-
 /// A partition's folder that was found at start.
 #[derive(Clone, Debug)]
 pub struct Found {
+    /// The index of the log directory.
     pub dir: usize,
+    /// The offset below which the log is known to be on disk.
     pub recovery_point: Offset,
+    /// The offset below which records are committed.
     pub high_watermark: Offset,
+    /// The log start offset.
     pub log_start: Offset,
+    /// The offset up to which the log has been compacted.
     pub compacted_to: Offset,
+    /// Whether the log directory was shut down cleanly.
     pub clean: bool,
 }
 
@@ -115,7 +120,7 @@ pub struct Partitions {
     /// Whether any topic has been a compacted one since the start.
     may_be_compacted: AtomicBool,
     /// Logs that were opened ahead of their partitions.
-    ahead: Ahead,
+    ahead: Preloader,
     /// Folders whose logs could not be opened, with their topic and what the checkpoints say of them. They are not
     /// touched again.
     unopened: Mutex<BTreeMap<TopicPartition, (Uuid, Found)>>,
@@ -124,11 +129,12 @@ pub struct Partitions {
 }
 
 impl Partitions {
+    /// Creates an empty set. Partitions are opened when the metadata assigns them to this node.
     pub fn new(
         config: &NodeConfig,
         dirs: Arc<Vec<LogDirHandle>>,
         found: Folders,
-        ahead: Ahead,
+        ahead: Preloader,
         disabled_checks: DisabledSafetyChecks,
         clock: Arc<dyn Clock>,
         rng: SeededRng,

@@ -75,7 +75,8 @@ impl ReplicaManager {
 
     /// The ids of the log dirs that get no new replicas, in their order: those that `cordoned.log.dirs` names.
     pub fn cordoned_dirs(&self) -> Vec<Uuid> {
-        let named = broker_config(&self.context.config, &self.context.quorum.borrowed_image(), "cordoned.log.dirs").unwrap_or_default();
+        let named = broker_config(&self.context.config, &self.context.quorum.borrowed_image(), "cordoned.log.dirs")
+            .unwrap_or_default();
         let named: Vec<&str> = config::words(&named).collect();
         let is_named = |dir: &&LogDirHandle| {
             named.contains(&"*") || named.iter().any(|path| std::path::Path::new(path) == dir.dir.path())
@@ -92,7 +93,8 @@ impl ReplicaManager {
 
     /// The reason why the node is unhealthy, if it is.
     pub fn unhealthy(&self) -> Option<String> {
-        let offline: Vec<_> = self.log_dirs
+        let offline: Vec<_> = self
+            .log_dirs
             .iter()
             .filter(|dir| dir.is_offline())
             .map(|dir| dir.dir.path().display().to_string())

@@ -18,10 +18,10 @@ use super::partition::Partition;
 use super::partition::REST_BYTES_MAX;
 use super::partition::append_piece;
 use crate::ReplicaManager;
-use node_context::broker_config;
 use crate::flush::checkpoint;
-use node_context::quota_window;
 use log_dirs::LogDirHandle;
+use node_context::broker_config;
+use node_context::quota_window;
 use parking_lot::Mutex;
 use partition_log::{Deletion, DiskError, Log, LogError, LogOptions, Owner, checkpoint_name, owner};
 use quota::Rate;
@@ -50,8 +50,11 @@ type Key = (Uuid, i32);
 /// A folder of a copy that the last start of the node, or Kafka, has left.
 #[derive(Clone, Debug)]
 pub struct Left {
+    /// The topic and partition.
     pub tp: TopicPartition,
+    /// The index of the log directory.
     pub dir: usize,
+    /// The directory of the replica.
     pub path: PathBuf,
 }
 
@@ -105,7 +108,11 @@ impl Moves {
         if self.wanted.lock().is_empty() {
             return false;
         }
-        let limit = broker_config(&manager.context.config, &manager.context.image(), "replica.alter.log.dirs.io.max.bytes.per.second");
+        let limit = broker_config(
+            &manager.context.config,
+            &manager.context.image(),
+            "replica.alter.log.dirs.io.max.bytes.per.second",
+        );
         let limit = limit.and_then(|limit| limit.parse::<u64>().ok()).unwrap_or(u64::MAX).max(1);
         !self.copied.lock().excess(now, quota_window(&manager.context.config, WINDOW_PREFIX), limit as f64).is_zero()
     }

@@ -42,6 +42,7 @@ thread_local! {
 
 /// A partition that this node has a replica of.
 pub struct Partition {
+    /// The topic and partition.
     pub tp: TopicPartition,
     /// The log dir that it is in. Changes with the log, while its lock is held.
     home: ArcSwap<Home>,
@@ -58,14 +59,16 @@ pub struct Partition {
 pub struct Home {
     /// Which of the node's it is.
     pub dir: usize,
+    /// The log directory's group commit.
     pub committer: Arc<Committer>,
+    /// The log directory's flusher.
     pub flusher: Arc<Flusher>,
     /// The room for producers on its disk.
     pub room: Arc<Room>,
 }
 
 impl Home {
-    pub fn new(dir: usize, handle: &LogDirHandle) -> Home {
+    pub(crate) fn new(dir: usize, handle: &LogDirHandle) -> Home {
         let LogDirHandle { committer, flusher, room, .. } = handle;
         Home { dir, committer: Arc::clone(committer), flusher: Arc::clone(flusher), room: Arc::clone(room) }
     }
@@ -74,9 +77,13 @@ impl Home {
 /// A partition's row in each checkpoint file of its log dir.
 #[derive(Clone, Copy, Debug)]
 pub struct Checkpoints {
+    /// The offset below which the log is known to be on disk.
     pub recovery_point: Offset,
+    /// The offset below which records are committed.
     pub high_watermark: Offset,
+    /// The log start offset.
     pub log_start: Offset,
+    /// The offset up to which the log has been compacted.
     pub compacted_to: Offset,
 }
 
@@ -256,7 +263,7 @@ fn offline(error: &DiskError) -> Refusal {
 }
 
 impl Partition {
-    pub fn new(
+    pub(crate) fn new(
         tp: TopicPartition,
         home: Arc<Home>,
         log: Log,

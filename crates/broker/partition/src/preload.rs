@@ -4,10 +4,10 @@
 
 use super::Found;
 use super::Partitions;
-use node_context::broker_config;
 use config::NodeConfig;
 use log_dirs::RecoveryProgress;
 use metadata::MetadataImage;
+use node_context::broker_config;
 use parking_lot::Mutex;
 use partition_log::{Log, LogConfig, LogError, LogOptions, Owner, Recovery, owner};
 use std::collections::BTreeMap;
@@ -27,13 +27,14 @@ pub trait Workers: std::fmt::Debug + Send + Sync {
 type Opened = Result<Option<(Log, bool)>, LogError>;
 
 /// The threads that open logs ahead, and the logs that they have opened.
-pub struct Ahead {
+pub struct Preloader {
     workers: Arc<dyn Workers>,
     progress: Arc<RecoveryProgress>,
     opened: Mutex<BTreeMap<TopicPartition, Opened>>,
 }
 
-impl Ahead {
+impl Preloader {
+    /// Creates a preloader that opens logs on `workers` and reports to `progress`.
     pub fn new(workers: Arc<dyn Workers>, progress: Arc<RecoveryProgress>) -> Self {
         Self { workers, progress, opened: Mutex::default() }
     }

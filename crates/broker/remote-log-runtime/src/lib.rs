@@ -12,10 +12,10 @@ mod state;
 mod undelete;
 mod work;
 
-use partition::ReplicaManager;
-use partition::partition::Partition;
 use config::NodeConfig;
 use parking_lot::Mutex;
+use partition::ReplicaManager;
+use partition::partition::Partition;
 use quota::Bucket;
 use remote_log::{Event, Place, RemoteLog, RemoteSegment};
 use remote_storage::{ObjectStore, Reader, Store, StoreSettings};
@@ -34,7 +34,7 @@ pub use work::{OwnCluster, run};
 type Key = (Uuid, i32);
 
 /// Tiered storage of a node.
-pub struct Tiers {
+pub struct RemoteLogManager {
     store: Arc<Store>,
     reader: Arc<Reader>,
     known: Mutex<Known>,
@@ -71,7 +71,7 @@ impl Known {
     }
 }
 
-impl Tiers {
+impl RemoteLogManager {
     /// Opens the store that the node's file names, unless it is handed one; `None` where tiered storage is off.
     ///
     /// # Errors
@@ -79,7 +79,7 @@ impl Tiers {
     pub fn open(
         config: &NodeConfig,
         objects: Option<Arc<dyn ObjectStore>>,
-    ) -> Result<Option<Arc<Tiers>>, String> {
+    ) -> Result<Option<Arc<RemoteLogManager>>, String> {
         let Some(tiering) = config.tiering.as_ref().filter(|_| config.roles.broker) else { return Ok(None) };
         let settings = StoreSettings::read(&|name| tiering.store.get(name).cloned());
         let store = settings.and_then(|settings| match objects {
@@ -89,7 +89,7 @@ impl Tiers {
         let store = store.map_err(|why| format!("tiered storage cannot be used: {why}"))?;
         let store = Arc::new(store);
         let reads_max = usize::try_from(config.number("remote.log.reader.max.pending.tasks")).unwrap_or(1);
-        Ok(Some(Arc::new(Tiers {
+        Ok(Some(Arc::new(RemoteLogManager {
             reader: Reader::new(Arc::clone(&store)),
             store,
             known: Mutex::default(),

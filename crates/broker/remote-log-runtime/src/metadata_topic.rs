@@ -1,10 +1,10 @@
 //! `__remote_log_metadata` as this node reads and writes it: over connections of its own, as any client.
 
-use super::Tiers;
-use partition::ReplicaManager;
+use super::RemoteLogManager;
 use client::{
     Admin, Client, Consumer, ConsumerOptions, Error, Isolation, NewTopic, Producer, ProducerOptions, Start, ToSend,
 };
+use partition::ReplicaManager;
 use record::Header;
 use remote_log::{Blueprint, Event, METADATA_TOPIC, Place};
 use std::cell::RefCell;
@@ -64,7 +64,7 @@ impl MetadataTopic {
     /// With a blueprint each record says what the topic is made with.
     pub(super) async fn write(
         &self,
-        tiers: &Tiers,
+        tiers: &RemoteLogManager,
         place: &Place,
         events: &[Event],
         blueprint: Option<&str>,
@@ -121,7 +121,7 @@ async fn create(manager: &ReplicaManager, client: &Client) -> Result<(), Error> 
 }
 
 /// Reads the partitions of the metadata that this node needs, from their beginning on, and folds them in.
-pub(super) async fn follow(manager: Arc<ReplicaManager>, tiers: Arc<Tiers>, client: Client, count: i32) {
+pub(super) async fn follow(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogManager>, client: Client, count: i32) {
     tiers.known.lock().partitions = count;
     let mut consumer = Consumer::new(client.clone(), ConsumerOptions::default());
     // Where each partition ended when its reading began, until that is reached.
@@ -160,7 +160,7 @@ pub(super) async fn follow(manager: Arc<ReplicaManager>, tiers: Arc<Tiers>, clie
 /// and would have to be read from its beginning again.
 async fn assign(
     manager: &ReplicaManager,
-    tiers: &Tiers,
+    tiers: &RemoteLogManager,
     client: &Client,
     consumer: &mut Consumer,
     count: i32,
@@ -191,7 +191,7 @@ async fn assign(
 }
 
 /// Folds records in, and tells the partitions that they are about.
-fn take(manager: &ReplicaManager, tiers: &Tiers, records: &client::PartitionRecords) {
+fn take(manager: &ReplicaManager, tiers: &RemoteLogManager, records: &client::PartitionRecords) {
     let mut changed = BTreeSet::new();
     let read = records.for_each(&mut |record| {
         match record.value.map(remote_log::decode) {

@@ -1,15 +1,15 @@
 //! Reads of tiered storage for consumers: batches for a Fetch, and records by time for ListOffsets.
 
 use super::Key;
-use super::Tiers;
-use partition::ReplicaManager;
-use node_context::broker_config;
-use partition::partition::FoundOffset;
-use partition::partition::Isolation;
-use partition::partition::Partition;
+use super::RemoteLogManager;
 use network::FileRange;
 use network::Timers;
 use network::{HeldSend, SendFile};
+use node_context::broker_config;
+use partition::ReplicaManager;
+use partition::partition::FoundOffset;
+use partition::partition::Isolation;
+use partition::partition::Partition;
 use partition_log::TxnEntry;
 use remote_storage::{Copied, Fault, Records};
 use std::io;
@@ -29,17 +29,22 @@ const BURST: Duration = Duration::from_millis(50);
 
 /// Records that a consumer asks for, and that are in tiered storage only.
 pub struct Wanted {
+    /// The partition to read.
     pub partition: Arc<Partition>,
+    /// The first offset to read.
     pub offset: Offset,
+    /// The maximum number of bytes to return.
     pub bytes_max: usize,
     /// The first batch comes whole, whatever its size (KIP-74).
     pub at_least_one: bool,
+    /// The offset that bounds the read: log end, high watermark or last stable offset.
     pub isolation: Isolation,
 }
 
 /// Batches of tiered storage. A clone shares their bytes.
 #[derive(Clone, Default)]
 pub struct TieredRecords {
+    /// The batches.
     pub records: Records,
     /// For readers of committed records.
     pub aborted: Option<Vec<TxnEntry>>,
@@ -79,14 +84,19 @@ fn refusal(fault: &Fault) -> Refusal {
 ///
 /// Reads keep to `remote.log.manager.fetch.max.bytes.per.second` (KIP-956). A read that would have to wait for most of
 /// [`wait_max`] brings no records, so that the limit is not spent on answers that come too late.
-pub fn begin(manager: &ReplicaManager, tiers: Option<&Arc<Tiers>>, wanted: Wanted) -> Result<Reading<TieredRecords>, Refusal> {
+pub fn begin(
+    manager: &ReplicaManager,
+    tiers: Option<&Arc<RemoteLogManager>>,
+    wanted: Wanted,
+) -> Result<Reading<TieredRecords>, Refusal> {
     let off =
         || Refusal::new(ErrorCode::KafkaStorageError, "the records are in tiered storage, which is off on this node");
     let tiers = Arc::clone(tiers.ok_or_else(off)?);
     let key = manager.context.key_of(&wanted.partition.tp)?;
     let limit = broker_config(&manager.context.config, &manager.context.quorum.borrowed_image(), READ_LIMIT);
     let limit = limit.and_then(|limit| limit.parse().ok()).unwrap_or(i64::MAX) as f64;
-    let (turn, wait_max) = (tiers.read_budget.lock().debt(manager.context.clock.monotonic(), BURST, limit), wait_max(manager));
+    let (turn, wait_max) =
+        (tiers.read_budget.lock().debt(manager.context.clock.monotonic(), BURST, limit), wait_max(manager));
     Arc::clone(&tiers).spawn(async move {
         if !turn.is_zero() {
             tokio::time::sleep(turn.min(wait_max)).await;
@@ -103,7 +113,8 @@ pub fn begin(manager: &ReplicaManager, tiers: Option<&Arc<Tiers>>, wanted: Wante
 /// How long a consumer waits for records from there (`remote.fetch.max.wait.ms`). Its next fetch finds them in the
 /// cache.
 pub fn wait_max(manager: &ReplicaManager) -> Duration {
-    let wait = broker_config(&manager.context.config, &manager.context.quorum.borrowed_image(), "remote.fetch.max.wait.ms");
+    let wait =
+        broker_config(&manager.context.config, &manager.context.quorum.borrowed_image(), "remote.fetch.max.wait.ms");
     Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(500))
 }
 
@@ -113,7 +124,7 @@ pub async fn pause_after_failure(manager: &ReplicaManager, timers: &Timers, dead
     let _is_over: Option<()> = timers.within(left, std::future::pending()).await;
 }
 
-impl Tiers {
+impl RemoteLogManager {
     /// Begins to look for the first record at or after `time`; `None` when tiered storage has none.
     pub fn begin_search(
         self: &Arc<Self>,

@@ -1,7 +1,7 @@
 //! The state of a log at the end of a copy: a replica that has none of the records before goes on from there.
 
 use super::Key;
-use super::Tiers;
+use super::RemoteLogManager;
 use bytes::Bytes;
 use remote_log::layout::IndexKind;
 use remote_log::{Lineage, Place, RemoteLog, SegmentState};
@@ -17,7 +17,7 @@ pub struct StateAfter {
     pub producers: Bytes,
 }
 
-impl Tiers {
+impl RemoteLogManager {
     /// The state at the end of a copy.
     pub(super) async fn state_after(&self, copied: &Copied) -> Result<StateAfter, Fault> {
         let epochs = self.reader.index(copied, IndexKind::Epochs).await?;

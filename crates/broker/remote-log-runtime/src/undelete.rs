@@ -8,8 +8,8 @@
 
 use super::Key;
 use super::work::Work;
-use partition::partition::Partition;
 use config::Origin;
+use partition::partition::Partition;
 use remote_log::layout::reference;
 use remote_log::{Blueprint, DeletionState, Event, Place, RemoteSegment, SegmentState};
 

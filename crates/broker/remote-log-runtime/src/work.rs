@@ -1,14 +1,14 @@
 //! The leader's work: it copies closed segments, deletes copies that are not needed, and moves log starts up.
 
+use super::Key;
+use super::RemoteLogManager;
 use super::metadata_topic::MetadataTopic;
 use super::metadata_topic::follow;
-use super::Key;
-use super::Tiers;
-use partition::ReplicaManager;
-use node_context::broker_config;
-use partition::partition::Partition;
 use client::{Client, ClientOptions};
 use network::{ChannelOptions, ClientSecurity, Peers};
+use node_context::broker_config;
+use partition::ReplicaManager;
+use partition::partition::Partition;
 use partition_log::{DiskError, SegmentIndexes, SegmentReader};
 use remote_log::layout::Indexes;
 use remote_log::{Event, LocalLog, LocalSegment, Place, Plan, RemoteSegment, SegmentState};
@@ -20,7 +20,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 use tokio::time::Instant;
-use types::{Offset, Uuid};
+use types::Uuid;
 
 /// Partitions that are worked on at a time: each may hold a part of an upload in memory.
 const AT_ONCE: usize = 2;
@@ -34,7 +34,9 @@ const API_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Where the node's own cluster is reached, and how.
 pub struct OwnCluster {
+    /// The address of the node's inter-broker listener.
     pub bootstrap: String,
+    /// The TLS and SASL settings for that listener.
     pub security: Option<Arc<ClientSecurity>>,
     /// The way there that is no socket, in a simulation.
     pub peers: Option<Arc<dyn Peers>>,
@@ -48,14 +50,14 @@ pub(super) struct Paused {
 
 pub(super) struct Work {
     pub(super) manager: Arc<ReplicaManager>,
-    pub(super) tiers: Arc<Tiers>,
+    pub(super) tiers: Arc<RemoteLogManager>,
     pub(super) client: Client,
     topic: MetadataTopic,
     pub(super) paused: RefCell<BTreeMap<Key, Paused>>,
 }
 
 /// Works until it is dropped. Has to run where local tasks can be spawned.
-pub async fn run(manager: Arc<ReplicaManager>, tiers: Arc<Tiers>, cluster: OwnCluster) {
+pub async fn run(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogManager>, cluster: OwnCluster) {
     let interval = manager.context.config.number("remote.log.manager.task.interval.ms");
     let interval = Duration::from_millis(u64::try_from(interval).unwrap_or(1));
     // Most nodes that may tier topics have none at first.
@@ -275,8 +277,13 @@ impl Work {
             });
         }
         let (id, state) = (copy.id, SegmentState::CopyFinished);
-        let finished =
-            Event::Changed { id, broker: copy.broker, at: self.manager.context.clock.wall(), custom_metadata: None, state };
+        let finished = Event::Changed {
+            id,
+            broker: copy.broker,
+            at: self.manager.context.clock.wall(),
+            custom_metadata: None,
+            state,
+        };
         self.write(place, &[finished], self.blueprint_to_tell(place).as_deref()).await?;
         if !self.tiers.has_copy(place, id) {
             // Its objects would stay for good: the record of their deletion is there already.

@@ -5,11 +5,11 @@
 //! dir, which a hanging disk must not stop.
 
 use crate::Dependencies;
+use log_dirs::Committer;
 use partition::flush::sync_round;
 use partition::partition::CommitGroup;
 use partition::partition::Partition;
 use partition::partition::Signal;
-use log_dirs::Committer;
 use partition_log::SyncTicket;
 use std::cell::Cell;
 use std::sync::Arc;
@@ -76,7 +76,9 @@ pub(super) async fn wait(deps: &Dependencies, partitions: &[Arc<Partition>], syn
         }
         match &deps.manager.log_dirs[..] {
             [handle] if syncs == Syncs::MayBlock => {
-                let sync = |tickets: &[SyncTicket]| sync_round(handle, &deps.context.metrics, deps.context.clock.as_ref(), tickets);
+                let sync = |tickets: &[SyncTicket]| {
+                    sync_round(handle, &deps.context.metrics, deps.context.clock.as_ref(), tickets)
+                };
                 handle.committer.commit_here(group.take(), &sync, &|error| handle.set_offline(error));
             }
             _ => drop(group),

@@ -10,16 +10,16 @@
 
 mod truncate;
 
+use super::Key;
+use super::Side;
 use super::durable;
 use super::durable::Commits;
 use super::durable::Syncs;
-use super::Key;
-use super::Side;
 use crate::Dependencies;
-use partition::partition::Copied;
-use partition::partition::Partition;
 use network::{Address, Outbound, PeerError, Peers};
 use parking_lot::Mutex;
+use partition::partition::Copied;
+use partition::partition::Partition;
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::wire::Records;
@@ -109,7 +109,7 @@ enum Outcome {
     Failed,
 }
 
-pub(super) struct Copier {
+pub(super) struct Fetcher {
     deps: Arc<Dependencies>,
     leader: NodeId,
     line: Arc<Line>,
@@ -124,7 +124,7 @@ pub(super) struct Copier {
     ahead_bytes: usize,
 }
 
-impl Copier {
+impl Fetcher {
     pub(super) fn new(deps: Arc<Dependencies>, leader: NodeId, line: Arc<Line>, commits: Rc<Commits>) -> Self {
         let (followed, changed, forgotten) = Default::default();
         Self { deps, leader, line, commits, followed, changed, forgotten, session: (0, 0), ahead_bytes: 0 }
@@ -362,7 +362,13 @@ impl Copier {
             Records::Null | Records::Spliced(_) => &[],
         };
         let holds_start = BatchHeader::parse(bytes).is_ok_and(|first| first.base_offset < asked.log_start);
-        match partition.append_copied(asked.leader_epoch, bytes, high_watermark, log_start, self.deps.context.clock.wall()) {
+        match partition.append_copied(
+            asked.leader_epoch,
+            bytes,
+            high_watermark,
+            log_start,
+            self.deps.context.clock.wall(),
+        ) {
             Ok(true) => Some(Outcome::Appended { bytes: bytes.len(), holds_start }),
             Ok(false) => partition.wants_start().then_some(Outcome::Starts),
             Err(refusal) => {

@@ -2,9 +2,9 @@
 
 use super::Key;
 use crate::Dependencies;
-use partition::partition::Partition;
 use metadata::MetadataImage;
 use parking_lot::Mutex;
+use partition::partition::Partition;
 use protocol::messages::alter_partition_request::{AlterPartitionRequest, BrokerState, PartitionData, TopicData};
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 use replication::IsrWish;
@@ -32,14 +32,7 @@ pub struct InSync {
 
 impl InSync {
     /// Asks for a change of the partition's replicas in sync, if one is due.
-    pub fn look(
-        &self,
-        key: Key,
-        partition: &Arc<Partition>,
-        image: &MetadataImage,
-        now: Monotonic,
-        lag_max_ms: i64,
-    ) {
+    pub fn look(&self, key: Key, partition: &Arc<Partition>, image: &MetadataImage, now: Monotonic, lag_max_ms: i64) {
         if let Some(wish) = partition.isr_wish(now, lag_max_ms, image) {
             self.keep([(key, (Arc::clone(partition), wish))]);
             self.has_some.notify_one();
@@ -100,7 +93,12 @@ fn request(deps: &Dependencies, wishes: &Wishes) -> AlterPartitionRequest {
             }
         }
     }
-    AlterPartitionRequest { broker_id: deps.context.node_id.0, broker_epoch, topics, ..AlterPartitionRequest::default() }
+    AlterPartitionRequest {
+        broker_id: deps.context.node_id.0,
+        broker_epoch,
+        topics,
+        ..AlterPartitionRequest::default()
+    }
 }
 
 /// A change that was made comes with the metadata, and so does the newer decision that a wish was too late for. One

@@ -4,22 +4,22 @@
 //! All of it runs on one thread of its own, since nothing of it is answered to a client, and most of it waits: for a
 //! leader's records, and for the disk.
 
-mod fetcher;
 mod durable;
+mod fetcher;
 mod in_sync;
 mod throttle;
 
-use node_context::NodeContext;
-use partition::ReplicaManager;
-use remote_log_runtime::Tiers;
-use partition::partition::Partition;
 use config::NodeConfig;
-use fetcher::{Copier, Line};
 use durable::Commits;
+use fetcher::{Fetcher, Line};
 use in_sync::InSync;
 use metadata::{Changes, MetadataImage};
-use network::{Address, Peers};
+use network::Peers;
+use node_context::NodeContext;
 use parking_lot::Mutex;
+use partition::ReplicaManager;
+use partition::partition::Partition;
+use remote_log_runtime::RemoteLogManager;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -37,7 +37,7 @@ struct Dependencies {
     context: Arc<NodeContext>,
     manager: Arc<ReplicaManager>,
     replicas: Arc<Replicas>,
-    tiers: Option<Arc<Tiers>>,
+    tiers: Option<Arc<RemoteLogManager>>,
 }
 
 /// The replicas that this node copies, and those that it leads.
@@ -49,12 +49,16 @@ pub struct Replicas {
     lines: Mutex<BTreeMap<NodeId, Arc<Line>>>,
     /// A leader was added.
     has_new: Notify,
+    /// The ISR changes to propose to the controller.
     pub in_sync: InSync,
+    /// The connections to leaders.
     pub peers: Arc<dyn Peers>,
+    /// The replication quotas (KIP-73).
     pub throttle: Throttle,
 }
 
 impl Replicas {
+    /// Creates the state of a node that follows no leader yet.
     pub fn new(config: &NodeConfig, peers: Arc<dyn Peers>) -> Arc<Self> {
         let (copied, lines, has_new, in_sync) = Default::default();
         let (node, throttle) = (NodeId(config.node_id), Throttle::new(config));
@@ -113,7 +117,12 @@ impl Replicas {
     }
 
     /// Copies and asks, until it is dropped. Has to run where local tasks can be spawned.
-    pub async fn run(self: Arc<Self>, manager: Arc<ReplicaManager>, tiers: Option<Arc<Tiers>>, syncs: Syncs) {
+    pub async fn run(
+        self: Arc<Self>,
+        manager: Arc<ReplicaManager>,
+        tiers: Option<Arc<RemoteLogManager>>,
+        syncs: Syncs,
+    ) {
         let deps = Arc::new(Dependencies { context: Arc::clone(&manager.context), manager, replicas: self, tiers });
         let _vital = deps.context.halt.on_panic("replication");
         deps.replicas.peers.run_on_this_loop();
@@ -123,11 +132,10 @@ impl Replicas {
             let lines = deps.replicas.lines.lock().clone();
             for (leader, line) in lines {
                 if known.insert(leader) {
-                    tokio::task::spawn_local(Copier::new(Arc::clone(&deps), leader, line, Rc::clone(&commits)).run());
+                    tokio::task::spawn_local(Fetcher::new(Arc::clone(&deps), leader, line, Rc::clone(&commits)).run());
                 }
             }
             deps.replicas.has_new.notified().await;
         }
     }
 }
-

@@ -4,10 +4,10 @@
 //! `leader.replication.throttled.rate` and its like are configs of brokers, and topics say which of their replicas they
 //! are for. `kafka-reassign-partitions --throttle` sets both.
 
-use node_context::broker_config;
-use node_context::quota_window;
 use config::NodeConfig;
 use metadata::MetadataImage;
+use node_context::broker_config;
+use node_context::quota_window;
 use parking_lot::Mutex;
 use quota::{Rate, Window};
 use std::time::Duration;
@@ -19,7 +19,9 @@ const TOPIC: i8 = 2;
 /// The node's part in a copy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Side {
+    /// `leader.replication.throttled.rate`.
     Leader,
+    /// `follower.replication.throttled.rate`.
     Follower,
 }
 
@@ -48,7 +50,7 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    pub fn new(config: &NodeConfig) -> Self {
+    pub(crate) fn new(config: &NodeConfig) -> Self {
         let window = quota_window(config, "replication.");
         Self { node: NodeId(config.node_id), window, leader: Mutex::default(), follower: Mutex::default() }
     }

@@ -8,13 +8,13 @@
 mod node;
 
 pub use apis::api::served_apis;
-pub use node::{
-     Environment, InTurn,  Network, Node, ServiceHost, StartError, SteppedConnection,
-    SteppedNode, TiersOutside, 
-};
-pub use node_context::Lanes;
-pub use partition::{DisabledSafetyChecks, PartitionView, Workers};
 pub use apis::request::schemas::{Judge, RecordSchemas};
+pub use node::{
+    Environment, Network, Node, SequentialExecutor, ServiceHost, StartError, SteppedConnection, SteppedNode,
+    TiersOutside,
+};
+pub use node_context::PeerConnections;
+pub use partition::{DisabledSafetyChecks, PartitionView, Workers};
 
 /// How often the calling thread has taken the lock of a partition. Counted in debug builds only, for tests.
 #[cfg(debug_assertions)]

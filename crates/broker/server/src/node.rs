@@ -19,19 +19,19 @@ mod stepped;
 mod threads;
 mod watches;
 
-use apis::Broker;
 use crate::node::lifecycle::HEARTBEAT_VERSION;
 use crate::node::metrics_http::Observed;
+use apis::Broker;
 use apis::request::liveness;
 use apis::request::schemas::RecordSchemas;
 use build::{Built, build};
 use config::NodeConfig;
-use partition::flush::{checkpoint, flush_logs};
 use log_dirs::LogDirHandle;
 use log_dirs::RecoveryProgress;
 use network::{ClientSecurity, ShutdownTrigger};
 use on_demand::OnDemand;
 use parking_lot::{Condvar, Mutex};
+use partition::flush::{checkpoint, flush_logs};
 use partition_log::{CleanShutdown, LogError, checkpoint_name};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use std::net::SocketAddr;
@@ -44,8 +44,7 @@ use threads::SHORT_TICK;
 use tokio::sync::oneshot;
 use types::{NodeId, Refusal};
 
-
-pub use environment::{ Environment, InTurn,  Network, TiersOutside, };
+pub use environment::{Environment, Network, SequentialExecutor, TiersOutside};
 use node_context::stage;
 pub use services::ServiceHost;
 pub use stepped::{SteppedConnection, SteppedNode};
@@ -184,7 +183,8 @@ impl Node {
     /// Never: a node without a listener does not start.
     #[must_use]
     pub fn bound(&self) -> SocketAddr {
-        let is_client = |name: &str| self.broker.context.config.listener(name).is_some_and(|listener| !listener.is_controller);
+        let is_client =
+            |name: &str| self.broker.context.config.listener(name).is_some_and(|listener| !listener.is_controller);
         let found = self.bound.iter().find(|(name, _)| is_client(name)).or(self.bound.first());
         found.expect("a node has a listener").1
     }

@@ -43,7 +43,7 @@ use std::sync::{Arc, Condvar, Mutex};
 use std::task::{Context, Poll, Waker};
 use std::time::Duration;
 use test_util::{ManualClock, ReservedPort};
-use thalweg_server::{Environment, InTurn, Network, Node, SteppedConnection, SteppedNode, Workers};
+use thalweg_server::{Environment, Network, Node, SequentialExecutor, SteppedConnection, SteppedNode, Workers};
 use tokio::time::Instant;
 use types::{Clock, NodeId, Offset, Timestamp, Uuid};
 
@@ -178,7 +178,7 @@ fn environment(disk: Arc<dyn Disk>, clock: &Arc<ManualClock>) -> Environment {
         clock: Arc::clone(clock) as Arc<dyn Clock>,
         disk,
         network: Network::Frames,
-        workers: Arc::new(InTurn),
+        workers: Arc::new(SequentialExecutor),
         seed: 5,
         ..Environment::real()
     }

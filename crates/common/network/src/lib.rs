@@ -39,8 +39,8 @@ pub use quotas::{ConnectionQuotas, QuotaLimits};
 pub use reply_memory::ReplyMemory;
 pub use request_memory::RequestMemory;
 pub use service::{
-    ClientSoftware, ConnContext, FilePiece, FileRange, HeldSend, Mute, NoObserver, Observer, Outgoing, Peer, Reply, SendFile,
-    Service, Undecided, Warming,
+    ClientSoftware, ConnContext, FilePiece, FileRange, HeldSend, Mute, NoObserver, Observer, Outgoing, Peer, Reply,
+    SendFile, Service, Undecided, Warming,
 };
 pub use shutdown::{Shutdown, ShutdownTrigger};
 pub use timers::Timers;

@@ -10,7 +10,7 @@ use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};
 use record::control::{Voter, VoterEndpoint, Voters};
-use server::{Environment, InTurn, Lanes, Network, SteppedNode, TiersOutside};
+use server::{Environment, Network, PeerConnections, SequentialExecutor, SteppedNode, TiersOutside};
 use std::path::Path;
 use std::sync::Arc;
 use types::{Clock, Monotonic, NodeId, Offset, SeededRng, Timestamp, Uuid};
@@ -49,7 +49,7 @@ pub(crate) struct Machine {
     pub(crate) clock: Arc<SimClock>,
     is_alone: bool,
     properties: Properties,
-    lanes: Lanes,
+    lanes: PeerConnections,
     seeds: SeededRng,
     control: Option<Control>,
     /// The node runs without one of its log dirs, which is whole.
@@ -68,7 +68,7 @@ impl Machine {
         options: &Options,
         at: usize,
         clock: Arc<SimClock>,
-        lanes: Lanes,
+        lanes: PeerConnections,
         tiers: Option<TiersOutside>,
     ) -> Result<Machine, String> {
         let generator = |subject| numbered(options.seed, subject, at as u64);
@@ -138,7 +138,7 @@ impl Machine {
             clock: Arc::clone(&self.clock) as Arc<dyn Clock>,
             disk,
             network: Network::Frames,
-            workers: Arc::new(InTurn),
+            workers: Arc::new(SequentialExecutor),
             lanes: Some(self.lanes.clone()),
             tiers,
             seed: self.seeds.next_u64(),

@@ -10,7 +10,7 @@ use protocol::ApiKey;
 use protocol::frame;
 use protocol::messages::alter_partition_response::AlterPartitionResponse;
 use protocol::wire::{Decode, Reader, Response};
-use server::Lanes;
+use server::PeerConnections;
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError, Weak};
@@ -34,8 +34,8 @@ const WATCH_INTERVAL_MS: i64 = 200;
 pub(crate) struct Alone;
 
 impl Alone {
-    pub(crate) fn lanes() -> Lanes {
-        Lanes::shared(&(Arc::new(Alone) as Arc<dyn Peers>))
+    pub(crate) fn lanes() -> PeerConnections {
+        PeerConnections::shared(&(Arc::new(Alone) as Arc<dyn Peers>))
     }
 }
 
@@ -230,9 +230,9 @@ impl Between {
     }
 
     /// The ways of a machine's node to the others.
-    pub(crate) fn lanes(&self, from: usize) -> Lanes {
+    pub(crate) fn lanes(&self, from: usize) -> PeerConnections {
         let lane = |lane| self.lane(from, lane);
-        Lanes {
+        PeerConnections {
             quorum: lane(0),
             controller: lane(1),
             forwarded: lane(FORWARDED),

@@ -1,6 +1,6 @@
 //! APIs on the node and its cluster.
 
-pub mod acls;
+pub(crate) mod acls;
 pub(crate) mod alter_log_dirs;
 pub(crate) mod api_versions;
 pub(crate) mod client_metrics;
@@ -10,6 +10,6 @@ pub(crate) mod describe_log_dirs;
 pub(crate) mod describe_quorum;
 pub(crate) mod raft_voters;
 pub(crate) mod scram;
-pub mod tokens;
+pub(crate) mod tokens;
 pub(crate) mod unregister;
 pub(crate) mod update_features;

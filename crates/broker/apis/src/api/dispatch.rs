@@ -3,10 +3,10 @@
 //! An API is served when [`handler`] has a line for it, and exactly then it is advertised. Any other closes its
 //! connection, as in Kafka.
 
+use crate::Broker;
 use crate::api;
 use crate::api::refusals;
 use crate::authentication::login;
-use crate::Broker;
 use crate::request::answer::ReplyTo;
 use crate::request::caller::Caller;
 use crate::request::session::Session;
@@ -37,18 +37,18 @@ pub fn served_apis() -> Vec<(ApiKey, RangeInclusive<i16>)> {
 }
 
 /// Whether `key` is served on a listener of this kind.
-pub fn is_served_on(key: ApiKey, controller_listener: bool) -> bool {
+pub(crate) fn is_served_on(key: ApiKey, controller_listener: bool) -> bool {
     let belongs = if controller_listener { key.on_controller() } else { key.on_broker() };
     belongs && handler(key).is_some()
 }
 
 /// The versions of `key` that are served: all of Kafka's stable ones.
-pub fn served_versions(key: ApiKey) -> Option<RangeInclusive<i16>> {
+pub(crate) fn served_versions(key: ApiKey) -> Option<RangeInclusive<i16>> {
     key.stable_versions()
 }
 
 /// Answers one request frame (without its length prefix) that came at `now`.
-pub fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &[u8], now: Monotonic) -> Reply {
+pub(crate) fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &[u8], now: Monotonic) -> Reply {
     if cx.session.login().is_some_and(|login| login.takes_bare_messages()) {
         return login::bare_message(broker, cx, bytes);
     }
@@ -85,7 +85,7 @@ pub fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &[u8], n
 }
 
 /// Answers the request in another broker's envelope; `body` follows its header.
-pub fn serve(broker: &Arc<Broker>, caller: &Caller, body: &mut Reader<'_>) -> Reply {
+pub(crate) fn serve(broker: &Arc<Broker>, caller: &Caller, body: &mut Reader<'_>) -> Reply {
     match handler(caller.key()).filter(|_| is_served_on(caller.key(), true)) {
         Some(handler) => handler(broker, caller, None, body).unwrap_or_else(|reply| reply),
         None => Reply::Close(format!("{} is not served", caller.key().name())),
@@ -178,7 +178,7 @@ fn handler(key: ApiKey) -> Option<Handler> {
             true => {
                 let request = decode(caller, body)?;
                 match caller.check(Operation::ClusterAction, Resource::CLUSTER) {
-                    Ok(()) => api::nodes::fetch(broker, caller, &request),
+                    Ok(()) => api::nodes::fetch(&broker.context, caller, &request),
                     Err(refusal) => caller.refuse(&request, &refusal),
                 }
             }
@@ -186,50 +186,50 @@ fn handler(key: ApiKey) -> Option<Handler> {
         }),
         ApiKey::ListOffsets => |broker, caller, _, body| Ok(api::records::list_offsets::handle(broker, caller, decode(caller, body)?)),
         ApiKey::Metadata => |broker, caller, cx, body| Ok(api::topics::metadata::handle(broker, caller, cx.map(|cx| &cx.client), decode(caller, body)?)),
-        ApiKey::ApiVersions => |broker, caller, cx, body| Ok(api::cluster::api_versions::handle(broker, caller, own(cx)?, &decode(caller, body)?)),
-        ApiKey::DescribeAcls => |broker, caller, _, body| Ok(api::cluster::acls::describe(broker, caller, &decode(caller, body)?)),
-        ApiKey::CreateAcls => |broker, caller, _, body| Ok(api::cluster::acls::create(broker, caller, decode(caller, body)?)),
-        ApiKey::DeleteAcls => |broker, caller, _, body| Ok(api::cluster::acls::delete(broker, caller, decode(caller, body)?)),
-        ApiKey::DescribeClientQuotas => |broker, caller, _, body| Ok(api::cluster::client_quotas::describe(broker, caller, &decode_or(caller, body, refusals::describe_quotas)?)),
-        ApiKey::AlterClientQuotas => |broker, caller, _, body| Ok(api::cluster::client_quotas::alter(broker, caller, decode(caller, body)?)),
+        ApiKey::ApiVersions => |broker, caller, cx, body| Ok(api::cluster::api_versions::handle(&broker.context, caller, own(cx)?, &decode(caller, body)?)),
+        ApiKey::DescribeAcls => |broker, caller, _, body| Ok(api::cluster::acls::describe(&broker.context, caller, &decode(caller, body)?)),
+        ApiKey::CreateAcls => |broker, caller, _, body| Ok(api::cluster::acls::create(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::DeleteAcls => |broker, caller, _, body| Ok(api::cluster::acls::delete(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::DescribeClientQuotas => |broker, caller, _, body| Ok(api::cluster::client_quotas::describe(&broker.context, caller, &decode_or(caller, body, refusals::describe_quotas)?)),
+        ApiKey::AlterClientQuotas => |broker, caller, _, body| Ok(api::cluster::client_quotas::alter(&broker.context, caller, decode(caller, body)?)),
         ApiKey::SaslHandshake => |broker, caller, cx, body| Ok(login::handshake(broker, caller, own(cx)?, &decode(caller, body)?)),
         ApiKey::SaslAuthenticate => |broker, caller, cx, body| Ok(login::authenticate(broker, caller, own(cx)?, &decode(caller, body)?)),
-        ApiKey::DescribeUserScramCredentials => |broker, caller, _, body| Ok(api::cluster::scram::describe(broker, caller, &decode_or(caller, body, refusals::describe_scram)?)),
-        ApiKey::AlterUserScramCredentials => |broker, caller, _, body| Ok(api::cluster::scram::alter(broker, caller, decode(caller, body)?)),
+        ApiKey::DescribeUserScramCredentials => |broker, caller, _, body| Ok(api::cluster::scram::describe(&broker.context, caller, &decode_or(caller, body, refusals::describe_scram)?)),
+        ApiKey::AlterUserScramCredentials => |broker, caller, _, body| Ok(api::cluster::scram::alter(&broker.context, caller, decode(caller, body)?)),
         ApiKey::CreateDelegationToken => |broker, caller, _, body| Ok(api::cluster::tokens::create(broker, caller, decode(caller, body)?)),
         ApiKey::RenewDelegationToken => |broker, caller, _, body| Ok(api::cluster::tokens::renew(broker, caller, decode(caller, body)?)),
         ApiKey::ExpireDelegationToken => |broker, caller, _, body| Ok(api::cluster::tokens::expire(broker, caller, decode(caller, body)?)),
         ApiKey::DescribeDelegationToken => |broker, caller, _, body| Ok(api::cluster::tokens::describe(broker, caller, &decode(caller, body)?)),
-        ApiKey::CreateTopics => |broker, caller, _, body| Ok(api::topics::create_topics::handle(broker, caller, decode(caller, body)?)),
-        ApiKey::DeleteTopics => |broker, caller, _, body| Ok(api::topics::delete_topics::handle(broker, caller, decode(caller, body)?)),
-        ApiKey::DeleteRecords => |broker, caller, _, body| Ok(api::records::delete_records::handle(broker, caller, decode(caller, body)?)),
-        ApiKey::InitProducerId => |broker, caller, _, body| Ok(api::transactions::init_producer_id::handle(broker, caller, &decode(caller, body)?)),
+        ApiKey::CreateTopics => |broker, caller, _, body| Ok(api::topics::create_topics::handle(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::DeleteTopics => |broker, caller, _, body| Ok(api::topics::delete_topics::handle(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::DeleteRecords => |broker, caller, _, body| Ok(api::records::delete_records::handle(&broker.manager, caller, decode(caller, body)?)),
+        ApiKey::InitProducerId => |broker, caller, _, body| Ok(api::transactions::init_producer_id::handle(&broker.coordinators, caller, &decode(caller, body)?)),
         ApiKey::AddPartitionsToTxn => |broker, caller, _, body| Ok(api::transactions::add_partitions::handle(broker, caller, &decode(caller, body)?)),
         ApiKey::AddOffsetsToTxn => |broker, caller, _, body| Ok(api::transactions::add_partitions::handle_offsets(broker, caller, &decode(caller, body)?)),
-        ApiKey::EndTxn => |broker, caller, _, body| Ok(api::transactions::end_txn::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::WriteTxnMarkers => |broker, caller, _, body| Ok(api::transactions::write_markers::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::DescribeTransactions => |broker, caller, _, body| Ok(api::transactions::describe::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::ListTransactions => |broker, caller, _, body| Ok(api::transactions::describe::handle_list(broker, caller, &decode(caller, body)?)),
-        ApiKey::OffsetForLeaderEpoch => |broker, caller, _, body| Ok(api::records::offset_for_leader_epoch::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::DescribeConfigs => |broker, caller, _, body| Ok(api::configs::describe_configs::handle(broker, caller, &decode(caller, body)?)),
+        ApiKey::EndTxn => |broker, caller, _, body| Ok(api::transactions::end_txn::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::WriteTxnMarkers => |broker, caller, _, body| Ok(api::transactions::write_markers::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::DescribeTransactions => |broker, caller, _, body| Ok(api::transactions::describe::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::ListTransactions => |broker, caller, _, body| Ok(api::transactions::describe::handle_list(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::OffsetForLeaderEpoch => |broker, caller, _, body| Ok(api::records::offset_for_leader_epoch::handle(&broker.manager, caller, &decode(caller, body)?)),
+        ApiKey::DescribeConfigs => |broker, caller, _, body| Ok(api::configs::describe_configs::handle(&broker.context, caller, &decode(caller, body)?)),
         ApiKey::AlterConfigs => |broker, caller, _, body| Ok(api::configs::alter_configs::handle_legacy(broker, caller, decode(caller, body)?)),
-        ApiKey::DescribeLogDirs => |broker, caller, _, body| Ok(api::cluster::describe_log_dirs::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::AlterReplicaLogDirs => |broker, caller, _, body| Ok(api::cluster::alter_log_dirs::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::CreatePartitions => |broker, caller, _, body| Ok(api::topics::create_partitions::handle(broker, caller, decode(caller, body)?)),
+        ApiKey::DescribeLogDirs => |broker, caller, _, body| Ok(api::cluster::describe_log_dirs::handle(&broker.manager, caller, &decode(caller, body)?)),
+        ApiKey::AlterReplicaLogDirs => |broker, caller, _, body| Ok(api::cluster::alter_log_dirs::handle(&broker.manager, caller, &decode(caller, body)?)),
+        ApiKey::CreatePartitions => |broker, caller, _, body| Ok(api::topics::create_partitions::handle(&broker.context, caller, decode(caller, body)?)),
         ApiKey::IncrementalAlterConfigs => |broker, caller, _, body| Ok(api::configs::alter_configs::handle_incremental(broker, caller, decode(caller, body)?)),
-        ApiKey::DescribeQuorum => |broker, caller, _, body| Ok(api::cluster::describe_quorum::handle(broker, caller, decode(caller, body)?)),
-        ApiKey::UpdateFeatures => |broker, caller, _, body| Ok(api::cluster::update_features::handle(broker, caller, decode(caller, body)?)),
-        ApiKey::DescribeCluster => |broker, caller, _, body| Ok(api::cluster::describe_cluster::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::DescribeProducers => |broker, caller, _, body| Ok(api::records::describe_producers::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::ListConfigResources => |broker, caller, _, body| Ok(api::configs::list_config_resources::handle(broker, caller, &decode(caller, body)?)),
+        ApiKey::DescribeQuorum => |broker, caller, _, body| Ok(api::cluster::describe_quorum::handle(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::UpdateFeatures => |broker, caller, _, body| Ok(api::cluster::update_features::handle(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::DescribeCluster => |broker, caller, _, body| Ok(api::cluster::describe_cluster::handle(&broker.context, caller, &decode(caller, body)?)),
+        ApiKey::DescribeProducers => |broker, caller, _, body| Ok(api::records::describe_producers::handle(&broker.manager, caller, &decode(caller, body)?)),
+        ApiKey::ListConfigResources => |broker, caller, _, body| Ok(api::configs::list_config_resources::handle(&broker.context, caller, &decode(caller, body)?)),
         ApiKey::GetTelemetrySubscriptions => |broker, caller, cx, body| Ok(api::cluster::client_metrics::subscriptions(broker, caller, &own(cx)?.client, &decode(caller, body)?)),
         ApiKey::PushTelemetry => |broker, caller, cx, body| Ok(api::cluster::client_metrics::push(broker, caller, &own(cx)?.client, &decode(caller, body)?)),
         ApiKey::DescribeTopicPartitions => |broker, caller, _, body| Ok(api::topics::describe_topic_partitions::handle(broker, caller, decode(caller, body)?)),
-        ApiKey::ElectLeaders => |broker, caller, _, body| Ok(api::topics::elect_leaders::handle(broker, caller, decode_or(caller, body, |request, refusal| refusals::elect_leaders(request, caller.version(), refusal))?)),
-        ApiKey::AlterPartitionReassignments => |broker, caller, _, body| Ok(api::topics::reassignments::alter(broker, caller, decode_or(caller, body, refusals::alter_reassignments)?)),
-        ApiKey::ListPartitionReassignments => |broker, caller, _, body| Ok(api::topics::reassignments::list(broker, caller, decode(caller, body)?)),
-        ApiKey::UnregisterBroker => |broker, caller, _, body| Ok(api::cluster::unregister::broker(broker, caller, decode(caller, body)?)),
-        ApiKey::UnregisterController => |broker, caller, _, body| Ok(api::cluster::unregister::controller(broker, caller, decode(caller, body)?)),
+        ApiKey::ElectLeaders => |broker, caller, _, body| Ok(api::topics::elect_leaders::handle(&broker.context, caller, decode_or(caller, body, |request, refusal| refusals::elect_leaders(request, caller.version(), refusal))?)),
+        ApiKey::AlterPartitionReassignments => |broker, caller, _, body| Ok(api::topics::reassignments::alter(&broker.context, caller, decode_or(caller, body, refusals::alter_reassignments)?)),
+        ApiKey::ListPartitionReassignments => |broker, caller, _, body| Ok(api::topics::reassignments::list(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::UnregisterBroker => |broker, caller, _, body| Ok(api::cluster::unregister::broker(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::UnregisterController => |broker, caller, _, body| Ok(api::cluster::unregister::controller(&broker.context, caller, decode(caller, body)?)),
         _ => return node_handler(key).or_else(|| group_handler(key)),
     };
     Some(handler)
@@ -240,19 +240,19 @@ fn handler(key: ApiKey) -> Option<Handler> {
 fn node_handler(key: ApiKey) -> Option<Handler> {
     let handler: Handler = match key {
         ApiKey::Envelope => |broker, caller, _, body| Ok(api::envelope::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::Vote => |broker, caller, _, body| Ok(api::nodes::vote(broker, caller, &decode(caller, body)?)),
-        ApiKey::BeginQuorumEpoch => |broker, caller, _, body| Ok(api::nodes::begin_quorum_epoch(broker, caller, &decode(caller, body)?)),
-        ApiKey::EndQuorumEpoch => |broker, caller, _, body| Ok(api::nodes::end_quorum_epoch(broker, caller, &decode(caller, body)?)),
-        ApiKey::FetchSnapshot => |broker, caller, _, body| Ok(api::nodes::fetch_snapshot(broker, caller, decode(caller, body)?)),
-        ApiKey::AlterPartition => |broker, caller, _, body| Ok(api::nodes::decide(broker, caller, decode::<AlterPartitionRequest>(caller, body)?)),
-        ApiKey::BrokerRegistration => |broker, caller, _, body| Ok(api::nodes::decide(broker, caller, decode::<BrokerRegistrationRequest<'_>>(caller, body)?.into_owned())),
-        ApiKey::BrokerHeartbeat => |broker, caller, _, body| Ok(api::nodes::heartbeat(broker, caller, decode(caller, body)?)),
-        ApiKey::AllocateProducerIds => |broker, caller, _, body| Ok(api::nodes::decide(broker, caller, decode::<AllocateProducerIdsRequest>(caller, body)?)),
-        ApiKey::ControllerRegistration => |broker, caller, _, body| Ok(api::nodes::decide(broker, caller, decode::<ControllerRegistrationRequest<'_>>(caller, body)?.into_owned())),
-        ApiKey::AssignReplicasToDirs => |broker, caller, _, body| Ok(api::nodes::decide(broker, caller, decode::<AssignReplicasToDirsRequest>(caller, body)?)),
-        ApiKey::AddRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::add(broker, caller, decode(caller, body)?)),
-        ApiKey::RemoveRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::remove(broker, caller, decode(caller, body)?)),
-        ApiKey::UpdateRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::update(broker, caller, decode(caller, body)?)),
+        ApiKey::Vote => |broker, caller, _, body| Ok(api::nodes::vote(&broker.context, caller, &decode(caller, body)?)),
+        ApiKey::BeginQuorumEpoch => |broker, caller, _, body| Ok(api::nodes::begin_quorum_epoch(&broker.context, caller, &decode(caller, body)?)),
+        ApiKey::EndQuorumEpoch => |broker, caller, _, body| Ok(api::nodes::end_quorum_epoch(&broker.context, caller, &decode(caller, body)?)),
+        ApiKey::FetchSnapshot => |broker, caller, _, body| Ok(api::nodes::fetch_snapshot(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::AlterPartition => |broker, caller, _, body| Ok(api::nodes::decide(&broker.context, caller, decode::<AlterPartitionRequest>(caller, body)?)),
+        ApiKey::BrokerRegistration => |broker, caller, _, body| Ok(api::nodes::decide(&broker.context, caller, decode::<BrokerRegistrationRequest<'_>>(caller, body)?.into_owned())),
+        ApiKey::BrokerHeartbeat => |broker, caller, _, body| Ok(api::nodes::heartbeat(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::AllocateProducerIds => |broker, caller, _, body| Ok(api::nodes::decide(&broker.context, caller, decode::<AllocateProducerIdsRequest>(caller, body)?)),
+        ApiKey::ControllerRegistration => |broker, caller, _, body| Ok(api::nodes::decide(&broker.context, caller, decode::<ControllerRegistrationRequest<'_>>(caller, body)?.into_owned())),
+        ApiKey::AssignReplicasToDirs => |broker, caller, _, body| Ok(api::nodes::decide(&broker.context, caller, decode::<AssignReplicasToDirsRequest>(caller, body)?)),
+        ApiKey::AddRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::add(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::RemoveRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::remove(&broker.context, caller, decode(caller, body)?)),
+        ApiKey::UpdateRaftVoter => |broker, caller, _, body| Ok(api::cluster::raft_voters::update(&broker.context, caller, decode(caller, body)?)),
         _ => return None,
     };
     Some(handler)
@@ -263,34 +263,34 @@ fn node_handler(key: ApiKey) -> Option<Handler> {
 fn group_handler(key: ApiKey) -> Option<Handler> {
     let handler: Handler = match key {
         ApiKey::FindCoordinator => |broker, caller, _, body| Ok(api::groups::find_coordinator::handle(broker, caller, decode(caller, body)?)),
-        ApiKey::OffsetCommit => |broker, caller, _, body| Ok(api::groups::offset_commit::handle(broker, caller, decode(caller, body)?)),
-        ApiKey::OffsetFetch => |broker, caller, _, body| Ok(api::groups::offset_fetch::handle(broker, caller, decode(caller, body)?)),
-        ApiKey::JoinGroup => |broker, caller, _, body| Ok(api::groups::join_group::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::Heartbeat => |broker, caller, _, body| Ok(api::groups::heartbeat::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::LeaveGroup => |broker, caller, _, body| Ok(api::groups::leave_group::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::SyncGroup => |broker, caller, _, body| Ok(api::groups::sync_group::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::DescribeGroups => |broker, caller, _, body| Ok(api::groups::describe_groups::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::ListGroups => |broker, caller, _, body| Ok(api::groups::list_groups::handle(broker, caller, &decode(caller, body)?)),
+        ApiKey::OffsetCommit => |broker, caller, _, body| Ok(api::groups::offset_commit::handle(&broker.coordinators, caller, decode(caller, body)?)),
+        ApiKey::OffsetFetch => |broker, caller, _, body| Ok(api::groups::offset_fetch::handle(&broker.coordinators, caller, decode(caller, body)?)),
+        ApiKey::JoinGroup => |broker, caller, _, body| Ok(api::groups::join_group::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::Heartbeat => |broker, caller, _, body| Ok(api::groups::heartbeat::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::LeaveGroup => |broker, caller, _, body| Ok(api::groups::leave_group::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::SyncGroup => |broker, caller, _, body| Ok(api::groups::sync_group::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::DescribeGroups => |broker, caller, _, body| Ok(api::groups::describe_groups::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::ListGroups => |broker, caller, _, body| Ok(api::groups::list_groups::handle(&broker.coordinators, caller, &decode(caller, body)?)),
         ApiKey::DeleteGroups => |broker, caller, _, body| Ok(api::groups::delete_groups::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::ConsumerGroupHeartbeat => |broker, caller, _, body| Ok(api::groups::consumer_group_heartbeat::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::ConsumerGroupDescribe => |broker, caller, _, body| Ok(api::groups::consumer_group_describe::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::StreamsGroupHeartbeat => |broker, caller, _, body| Ok(api::groups::streams_group_heartbeat::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::StreamsGroupDescribe => |broker, caller, _, body| Ok(api::groups::streams_group_describe::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::StreamsGroupTopologyDescriptionUpdate => |broker, caller, _, body| Ok(api::groups::streams_topology_description::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::OffsetDelete => |broker, caller, _, body| Ok(api::groups::offset_delete::handle(broker, caller, decode(caller, body)?)),
+        ApiKey::ConsumerGroupHeartbeat => |broker, caller, _, body| Ok(api::groups::consumer_group_heartbeat::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::ConsumerGroupDescribe => |broker, caller, _, body| Ok(api::groups::consumer_group_describe::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::StreamsGroupHeartbeat => |broker, caller, _, body| Ok(api::groups::streams_group_heartbeat::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::StreamsGroupDescribe => |broker, caller, _, body| Ok(api::groups::streams_group_describe::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::StreamsGroupTopologyDescriptionUpdate => |broker, caller, _, body| Ok(api::groups::streams_topology_description::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::OffsetDelete => |broker, caller, _, body| Ok(api::groups::offset_delete::handle(&broker.coordinators, caller, decode(caller, body)?)),
         ApiKey::ShareGroupHeartbeat => |broker, caller, _, body| Ok(api::shares::heartbeat::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::ShareGroupDescribe => |broker, caller, _, body| Ok(api::shares::describe::handle(broker, caller, &decode(caller, body)?)),
+        ApiKey::ShareGroupDescribe => |broker, caller, _, body| Ok(api::shares::describe::handle(&broker.coordinators, caller, &decode(caller, body)?)),
         ApiKey::ShareFetch => |broker, caller, cx, body| Ok(api::shares::fetch::handle(broker, caller, own(cx)?, &decode(caller, body)?)),
-        ApiKey::ShareAcknowledge => |broker, caller, _, body| Ok(api::shares::acknowledge::handle(broker, caller, &decode(caller, body)?)),
-        ApiKey::InitializeShareGroupState => |broker, caller, _, body| Ok(api::shares::states::initialize(broker, caller, &decode(caller, body)?)),
-        ApiKey::ReadShareGroupState => |broker, caller, _, body| Ok(api::shares::states::read(broker, caller, &decode(caller, body)?)),
-        ApiKey::WriteShareGroupState => |broker, caller, _, body| Ok(api::shares::states::write(broker, caller, &decode(caller, body)?)),
-        ApiKey::DeleteShareGroupState => |broker, caller, _, body| Ok(api::shares::states::delete(broker, caller, &decode(caller, body)?)),
-        ApiKey::ReadShareGroupStateSummary => |broker, caller, _, body| Ok(api::shares::states::summary(broker, caller, &decode(caller, body)?)),
+        ApiKey::ShareAcknowledge => |broker, caller, _, body| Ok(api::shares::acknowledge::handle(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::InitializeShareGroupState => |broker, caller, _, body| Ok(api::shares::states::initialize(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::ReadShareGroupState => |broker, caller, _, body| Ok(api::shares::states::read(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::WriteShareGroupState => |broker, caller, _, body| Ok(api::shares::states::write(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::DeleteShareGroupState => |broker, caller, _, body| Ok(api::shares::states::delete(&broker.coordinators, caller, &decode(caller, body)?)),
+        ApiKey::ReadShareGroupStateSummary => |broker, caller, _, body| Ok(api::shares::states::summary(&broker.coordinators, caller, &decode(caller, body)?)),
         ApiKey::DescribeShareGroupOffsets => |broker, caller, _, body| Ok(api::shares::offsets::describe(broker, caller, decode(caller, body)?)),
         ApiKey::AlterShareGroupOffsets => |broker, caller, _, body| Ok(api::shares::offsets::alter(broker, caller, decode(caller, body)?)),
         ApiKey::DeleteShareGroupOffsets => |broker, caller, _, body| Ok(api::shares::offsets::delete(broker, caller, decode(caller, body)?)),
-        ApiKey::TxnOffsetCommit => |broker, caller, _, body| Ok(api::groups::txn_offset_commit::handle(broker, caller, decode(caller, body)?)),
+        ApiKey::TxnOffsetCommit => |broker, caller, _, body| Ok(api::groups::txn_offset_commit::handle(&broker.coordinators, caller, decode(caller, body)?)),
         _ => return None,
     };
     Some(handler)

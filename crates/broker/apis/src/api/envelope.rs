@@ -1,8 +1,8 @@
 //! Envelope (KIP-590): a broker sends its client's request to the active controller, which carries it out with that
 //! client's rights. The broker itself needs CLUSTER_ACTION for it, or anybody could speak for a super user (S43).
 
-use crate::api::dispatch;
 use crate::Broker;
+use crate::api::dispatch;
 use crate::request::answer::ReplyTo;
 use crate::request::answer::awaited;
 use crate::request::caller::Caller;
@@ -73,7 +73,7 @@ pub(crate) fn unseal<R: Request>(version: i16, answer: &EnvelopeResponse<'_>) ->
     response.map(R::owned).map_err(unreadable)
 }
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) -> Reply {
+pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) -> Reply {
     match open(broker, caller, request) {
         Ok(reply) => {
             let caller = caller.clone();

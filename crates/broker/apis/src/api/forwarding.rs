@@ -31,10 +31,7 @@ where
     R::Response<'static>: Response,
 {
     if timeout_ms <= 0 {
-        return Err(Refusal::new(
-            ErrorCode::RequestTimedOut,
-            "the request allowed no time, so nothing was changed",
-        ));
+        return Err(Refusal::new(ErrorCode::RequestTimedOut, "the request allowed no time, so nothing was changed"));
     }
     let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
     if !context.controller.is_here() {
@@ -59,8 +56,7 @@ where
     match committed {
         Ok(committed) => committed.map(|()| reply),
         Err(_) => {
-            let why =
-                "the change was decided but not committed within the request's timeout; it may still take effect";
+            let why = "the change was decided but not committed within the request's timeout; it may still take effect";
             Err(Refusal::new(ErrorCode::RequestTimedOut, why))
         }
     }

@@ -7,7 +7,7 @@ pub(crate) mod delete_groups;
 pub(crate) mod describe;
 pub(crate) mod describe_groups;
 pub(crate) mod find_coordinator;
-pub mod heartbeat;
+pub(crate) mod heartbeat;
 pub(crate) mod join_group;
 pub(crate) mod leave_group;
 pub(crate) mod list_groups;
@@ -20,15 +20,15 @@ pub(crate) mod streams_topology_description;
 pub(crate) mod sync_group;
 pub(crate) mod txn_offset_commit;
 
-use crate::Broker;
-use coordinator_runtime::coordinators::Answer;
-use coordinator_runtime::coordinators::GroupCoordinator;
-use partition::partition::Partition;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Effects;
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::coordinators::Answer;
+use coordinator_runtime::coordinators::GroupCoordinator;
 use group_coordinator::{Groups, RequestContext};
 use network::Reply;
+use partition::partition::Partition;
 use protocol::ApiKey;
 use protocol::wire::Response;
 use std::collections::BTreeMap;
@@ -40,8 +40,8 @@ use types::{ErrorCode, Refusal};
 pub(super) type Outcome = Result<group_coordinator::Reply, Refusal>;
 
 /// Whether groups of KIP-848 are served: the cluster has finalized them, and the node's file does not leave them out.
-fn consumer_protocol(broker: &Broker) -> Result<(), Refusal> {
-    if broker.coordinators.group_protocols.consumer && broker.context.image().feature(metadata::GROUP_VERSION) >= 1 {
+fn consumer_protocol(coordinators: &Coordinators) -> Result<(), Refusal> {
+    if coordinators.group_protocols.consumer && coordinators.context.image().feature(metadata::GROUP_VERSION) >= 1 {
         return Ok(());
     }
     let why = "the consumer protocol needs group.version 1, and consumer in group.coordinator.rebalance.protocols";
@@ -65,8 +65,8 @@ pub(super) fn split<'a>(
 }
 
 /// The same for groups of KIP-1071.
-fn streams_protocol(broker: &Broker) -> Result<(), Refusal> {
-    if broker.coordinators.group_protocols.streams && broker.context.image().feature(metadata::STREAMS_VERSION) >= 1 {
+fn streams_protocol(coordinators: &Coordinators) -> Result<(), Refusal> {
+    if coordinators.group_protocols.streams && coordinators.context.image().feature(metadata::STREAMS_VERSION) >= 1 {
         return Ok(());
     }
     let why = "the streams protocol needs streams.version 1, and streams in group.coordinator.rebalance.protocols";
@@ -95,13 +95,13 @@ pub(super) fn mismatch() -> Refusal {
 
 /// Asks the shard of `group` and answers with what `respond` makes of the outcome.
 pub(super) fn ask_group<R: Response>(
-    broker: &Broker,
+    coordinators: &Coordinators,
     caller: &Caller,
     group: &str,
     decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
     respond: impl FnOnce(Outcome) -> R + 'static,
 ) -> Reply {
-    match decided(broker, caller, group, decide) {
+    match decided(coordinators, caller, group, decide) {
         Ok(outcome) => caller.now(&respond(outcome)),
         Err(answer) => {
             let caller = caller.clone();
@@ -112,13 +112,13 @@ pub(super) fn ask_group<R: Response>(
 
 /// As [`ask_group`], where the group counts on what `respond` begins: it is called though the client has gone.
 pub(super) fn ask_group_for_good<R: Response + 'static>(
-    broker: &Broker,
+    coordinators: &Coordinators,
     caller: &Caller,
     group: &str,
     decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
     respond: impl FnOnce(Outcome) -> R + 'static,
 ) -> Reply {
-    match decided(broker, caller, group, decide) {
+    match decided(coordinators, caller, group, decide) {
         Ok(outcome) => caller.now(&respond(outcome)),
         Err(answer) => {
             let response = tokio::task::spawn_local(async move { respond(outcome_of(answer).await) });
@@ -130,17 +130,17 @@ pub(super) fn ask_group_for_good<R: Response + 'static>(
 
 /// The outcome of a decision, or the answer that is to come once the decision is written down.
 fn decided(
-    broker: &Broker,
+    coordinators: &Coordinators,
     caller: &Caller,
     group: &str,
     decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
 ) -> Result<Outcome, Answer<Groups>> {
-    let asked = GroupCoordinator::shard_of(&broker.context.image(), group).and_then(|index| {
+    let asked = GroupCoordinator::shard_of(&coordinators.context.image(), group).and_then(|index| {
         let check = |partition: &Partition| check_writable(caller, partition);
         let decide = |groups: &mut Groups, now, ticket, effects: &mut Effects<Groups>, ()| {
             decide(groups, caller.in_group(now, ticket), effects);
         };
-        broker.coordinators.groups.ask_if(index, check, decide, None)
+        coordinators.groups.ask_if(index, check, decide, None)
     });
     match asked {
         Ok(mut answer) => match answer.try_recv() {
@@ -173,14 +173,14 @@ pub(super) async fn settled(asked: Result<Answer<Groups>, Refusal>) -> Outcome {
 /// Lets the shard of each group decide for all of its groups at once, and puts together what they say: `parts` takes it
 /// out of a shard's reply, `failed` is said of each group whose shard says nothing.
 pub(super) fn ask_shards<'a, T: 'static>(
-    broker: &Broker,
+    coordinators: &Coordinators,
     caller: &Caller,
     ids: impl Iterator<Item = &'a str>,
     decide: impl Fn(&mut Groups, RequestContext<'_>, &[&str], &mut Effects<Groups>),
     parts: fn(group_coordinator::Reply) -> Option<Vec<T>>,
     failed: fn(&str, ErrorCode) -> T,
 ) -> Pin<Box<dyn Future<Output = Vec<T>>>> {
-    let image = broker.context.image();
+    let image = coordinators.context.image();
     let (mut shards, mut said): (BTreeMap<i32, Vec<&str>>, Vec<T>) = Default::default();
     for id in ids {
         match GroupCoordinator::shard_of(&image, id) {
@@ -189,7 +189,7 @@ pub(super) fn ask_shards<'a, T: 'static>(
         }
     }
     let ask = |(index, ids): (i32, Vec<&str>)| {
-        let answer = broker.coordinators.groups.ask(index, |groups, now, ticket, effects| {
+        let answer = coordinators.groups.ask(index, |groups, now, ticket, effects| {
             decide(groups, caller.in_group(now, ticket), &ids, effects);
         });
         (ids.into_iter().map(str::to_owned).collect::<Vec<_>>(), answer)

@@ -1,9 +1,9 @@
 //! APIs that the nodes of a cluster call of each other, on the listener for controllers.
 
-use crate::Broker;
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
 use network::Reply;
+use node_context::NodeContext;
 use protocol::messages::begin_quorum_epoch_request::BeginQuorumEpochRequest;
 use protocol::messages::begin_quorum_epoch_response as begun;
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
@@ -29,15 +29,15 @@ const COMMIT_PATIENCE: Duration = Duration::from_secs(30);
 
 /// Lets this node's controller decide on another node's request. It is never sent on: the node looks for the active
 /// controller itself.
-pub(crate) fn decide<R>(broker: &Arc<Broker>, caller: &Caller, request: R) -> Reply
+pub(crate) fn decide<R>(context: &Arc<NodeContext>, caller: &Caller, request: R) -> Reply
 where
     R: ControllerRequest + 'static,
     R::Response<'static>: Response,
 {
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let (context, caller) = (Arc::clone(context), caller.clone());
     let mut deciding = Box::pin(async move {
-        let decided = broker.context.controller.ask(caller.version(), &request).await;
-        reply_when_committed(broker, caller, request, decided)
+        let decided = context.controller.ask(caller.version(), &request).await;
+        reply_when_committed(context, caller, request, decided)
     });
     // While the controller is busy, later requests of the connection wait, so that all are decided in order.
     match deciding.as_mut().poll(&mut Context::from_waker(Waker::noop())) {
@@ -47,15 +47,15 @@ where
 }
 
 /// BrokerHeartbeat (KIP-631).
-pub fn heartbeat(broker: &Arc<Broker>, caller: &Caller, request: BrokerHeartbeatRequest) -> Reply {
-    match broker.context.controller.receive_heartbeat(&request) {
+pub(crate) fn heartbeat(context: &Arc<NodeContext>, caller: &Caller, request: BrokerHeartbeatRequest) -> Reply {
+    match context.controller.receive_heartbeat(&request) {
         Some(response) => caller.now(&response),
-        None => decide(broker, caller, request),
+        None => decide(context, caller, request),
     }
 }
 
 fn reply_when_committed<R>(
-    broker: Arc<Broker>,
+    context: Arc<NodeContext>,
     caller: Caller,
     request: R,
     decided: Result<(R::Response<'static>, Decided), Refusal>,
@@ -67,7 +67,7 @@ where
     Reply::Later(Box::pin(async move {
         let outcome = match decided {
             Ok((reply, decided)) => {
-                let committed = tokio::time::timeout(COMMIT_PATIENCE, broker.context.controller.committed(decided)).await;
+                let committed = tokio::time::timeout(COMMIT_PATIENCE, context.controller.committed(decided)).await;
                 let late = || Refusal::new(ErrorCode::RequestTimedOut, "no majority of the quorum has it yet");
                 committed.unwrap_or_else(|_| Err(late())).map(|()| reply)
             }
@@ -78,12 +78,12 @@ where
 }
 
 /// Vote (KIP-595, KIP-996).
-pub(crate) fn vote(broker: &Arc<Broker>, caller: &Caller, request: &VoteRequest<'_>) -> Reply {
-    let (answer, broker, caller) = (broker.context.quorum.vote(request), Arc::clone(broker), caller.clone());
+pub(crate) fn vote(context: &Arc<NodeContext>, caller: &Caller, request: &VoteRequest<'_>) -> Reply {
+    let (answer, context, caller) = (context.quorum.vote(request), Arc::clone(context), caller.clone());
     Reply::Later(Box::pin(async move {
         let mut answer = answer.await;
         if caller.version() >= 1 {
-            answer.node_endpoints = leader(&broker, |node_id, host, port| voted::NodeEndpoint {
+            answer.node_endpoints = leader(&context, |node_id, host, port| voted::NodeEndpoint {
                 node_id,
                 host,
                 port,
@@ -96,15 +96,15 @@ pub(crate) fn vote(broker: &Arc<Broker>, caller: &Caller, request: &VoteRequest<
 
 /// BeginQuorumEpoch.
 pub(crate) fn begin_quorum_epoch(
-    broker: &Arc<Broker>,
+    context: &Arc<NodeContext>,
     caller: &Caller,
     request: &BeginQuorumEpochRequest<'_>,
 ) -> Reply {
-    let (answer, broker, caller) = (broker.context.quorum.begin_quorum_epoch(request), Arc::clone(broker), caller.clone());
+    let (answer, context, caller) = (context.quorum.begin_quorum_epoch(request), Arc::clone(context), caller.clone());
     Reply::Later(Box::pin(async move {
         let mut answer = answer.await;
         if caller.version() >= 1 {
-            answer.node_endpoints = leader(&broker, |node_id, host, port| begun::NodeEndpoint {
+            answer.node_endpoints = leader(&context, |node_id, host, port| begun::NodeEndpoint {
                 node_id,
                 host,
                 port,
@@ -116,12 +116,16 @@ pub(crate) fn begin_quorum_epoch(
 }
 
 /// EndQuorumEpoch.
-pub(crate) fn end_quorum_epoch(broker: &Arc<Broker>, caller: &Caller, request: &EndQuorumEpochRequest<'_>) -> Reply {
-    let (answer, broker, caller) = (broker.context.quorum.end_quorum_epoch(request), Arc::clone(broker), caller.clone());
+pub(crate) fn end_quorum_epoch(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: &EndQuorumEpochRequest<'_>,
+) -> Reply {
+    let (answer, context, caller) = (context.quorum.end_quorum_epoch(request), Arc::clone(context), caller.clone());
     Reply::Later(Box::pin(async move {
         let mut answer = answer.await;
         if caller.version() >= 1 {
-            answer.node_endpoints = leader(&broker, |node_id, host, port| ended::NodeEndpoint {
+            answer.node_endpoints = leader(&context, |node_id, host, port| ended::NodeEndpoint {
                 node_id,
                 host,
                 port,
@@ -133,13 +137,13 @@ pub(crate) fn end_quorum_epoch(broker: &Arc<Broker>, caller: &Caller, request: &
 }
 
 /// Fetch of the metadata log.
-pub fn fetch(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
-    let answer = broker.context.quorum.fetch(request, caller.version() >= IDS_SINCE);
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+pub(crate) fn fetch(context: &Arc<NodeContext>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
+    let answer = context.quorum.fetch(request, caller.version() >= IDS_SINCE);
+    let (context, caller) = (Arc::clone(context), caller.clone());
     Reply::Later(Box::pin(async move {
         let mut answer = answer.await;
         if caller.version() >= 16 {
-            answer.node_endpoints = leader(&broker, |node_id, host, port| fetched::NodeEndpoint {
+            answer.node_endpoints = leader(&context, |node_id, host, port| fetched::NodeEndpoint {
                 node_id,
                 host,
                 port: i32::from(port),
@@ -151,13 +155,13 @@ pub fn fetch(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) 
 }
 
 /// FetchSnapshot (KIP-630).
-pub(crate) fn fetch_snapshot(broker: &Arc<Broker>, caller: &Caller, request: FetchSnapshotRequest<'_>) -> Reply {
-    let (answer, broker, caller) =
-        (broker.context.quorum.fetch_snapshot(request.into_owned()), Arc::clone(broker), caller.clone());
+pub(crate) fn fetch_snapshot(context: &Arc<NodeContext>, caller: &Caller, request: FetchSnapshotRequest<'_>) -> Reply {
+    let (answer, context, caller) =
+        (context.quorum.fetch_snapshot(request.into_owned()), Arc::clone(context), caller.clone());
     Reply::Later(Box::pin(async move {
         let mut answer = answer.await;
         if caller.version() >= 1 {
-            answer.node_endpoints = leader(&broker, |node_id, host, port| snapshot::NodeEndpoint {
+            answer.node_endpoints = leader(&context, |node_id, host, port| snapshot::NodeEndpoint {
                 node_id,
                 host,
                 port,
@@ -169,7 +173,7 @@ pub(crate) fn fetch_snapshot(broker: &Arc<Broker>, caller: &Caller, request: Fet
 }
 
 /// Where the quorum's leader is, in the form of a message.
-fn leader<T>(broker: &Broker, make: impl FnOnce(i32, std::borrow::Cow<'static, str>, u16) -> T) -> Vec<T> {
-    let known = broker.context.quorum.leader_endpoint();
+fn leader<T>(context: &NodeContext, make: impl FnOnce(i32, std::borrow::Cow<'static, str>, u16) -> T) -> Vec<T> {
+    let known = context.quorum.leader_endpoint();
     known.map(|(node, host, port)| make(node.0, host, port)).into_iter().collect()
 }

@@ -2,7 +2,7 @@
 
 pub(crate) mod delete_records;
 pub(crate) mod describe_producers;
-pub mod fetch;
+pub(crate) mod fetch;
 pub(crate) mod list_offsets;
 pub(crate) mod offset_for_leader_epoch;
 pub(crate) mod produce;

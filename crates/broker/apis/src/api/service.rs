@@ -1,7 +1,7 @@
 //! The node as the connections of one event loop see it.
 
-use crate::api::dispatch;
 use crate::Broker;
+use crate::api::dispatch;
 use crate::request::caller::Principal;
 use crate::request::caller::Proof;
 use crate::request::session::LoopShared;
@@ -22,6 +22,7 @@ pub struct NodeService {
 }
 
 impl NodeService {
+    /// Creates the service of one event loop.
     pub fn new(broker: Arc<Broker>) -> Self {
         Self { of_loop: Rc::new(LoopShared::new(Arc::clone(&broker.rights), Arc::clone(&broker.throttle))), broker }
     }
@@ -31,7 +32,8 @@ impl Service for NodeService {
     type Session = Session;
 
     fn connected(&self, peer: &Peer) -> Session {
-        let is_controller = self.broker.context.config.listener(&peer.listener).is_some_and(|listener| listener.is_controller);
+        let is_controller =
+            self.broker.context.config.listener(&peer.listener).is_some_and(|listener| listener.is_controller);
         let mut session =
             Session::new(Arc::clone(&peer.listener), is_controller, peer.remote.ip(), Rc::clone(&self.of_loop));
         let authentication = &self.broker.authentication;

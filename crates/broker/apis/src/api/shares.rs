@@ -4,15 +4,15 @@
 pub(crate) mod acknowledge;
 mod acknowledged;
 pub(crate) mod describe;
-pub mod fetch;
-pub mod heartbeat;
-pub mod offsets;
-pub mod states;
+pub(crate) mod fetch;
+pub(crate) mod heartbeat;
+pub(crate) mod offsets;
+pub(crate) mod states;
 
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use metadata::MetadataImage;
+use node_context::NodeContext;
 use share_coordinator::sessions::Place;
 use types::{ErrorCode, Refusal};
 
@@ -36,12 +36,12 @@ fn check_member(member: &str) -> Result<(), Refusal> {
 
 /// The group and the member that take or acknowledge records, if the caller may be one.
 fn member<'a>(
-    broker: &Broker,
+    context: &NodeContext,
     caller: &Caller,
     group: Option<&'a str>,
     member: Option<&'a str>,
 ) -> Result<(&'a str, &'a str), Refusal> {
-    share_protocol(&broker.context.quorum.borrowed_image())?;
+    share_protocol(&context.quorum.borrowed_image())?;
     let group = group.ok_or_else(|| Refusal::new(ErrorCode::InvalidRequest, "Invalid group id in the request."))?;
     caller.check(Operation::Read, Resource::group(group))?;
     let member = member.unwrap_or_default();

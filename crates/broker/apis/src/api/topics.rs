@@ -5,13 +5,13 @@ pub(crate) mod create_topics;
 pub(crate) mod delete_topics;
 pub(crate) mod describe_topic_partitions;
 pub(crate) mod elect_leaders;
-pub mod metadata;
+pub(crate) mod metadata;
 pub(crate) mod reassignments;
 
-use crate::Broker;
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
 use network::Reply;
+use node_context::NodeContext;
 use protocol::wire::{Encode, Response};
 use std::sync::Arc;
 
@@ -20,11 +20,11 @@ use std::sync::Arc;
 const MOVE_TIMEOUT_MS: i32 = 30_000;
 
 /// Asks the controller to move leaders or replicas.
-fn ask_to_move<R>(broker: &Arc<Broker>, caller: &Caller, timeout_ms: i32, request: R) -> Reply
+fn ask_to_move<R>(context: &Arc<NodeContext>, caller: &Caller, timeout_ms: i32, request: R) -> Reply
 where
     R: ControllerRequest + Encode + 'static,
     R::Response<'static>: Response,
 {
     let timeout_ms = if timeout_ms > 0 { timeout_ms } else { MOVE_TIMEOUT_MS };
-    crate::api::ask_controller(broker, caller, timeout_ms, request)
+    crate::api::ask_controller(context, caller, timeout_ms, request)
 }

@@ -7,9 +7,9 @@ pub(crate) mod init_producer_id;
 pub(crate) mod membership;
 pub(crate) mod write_markers;
 
+use coordinator_core::{Effects, Now, Ticket};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::coordinators::TransactionCoordinator;
-use coordinator_core::{Effects, Now, Ticket};
 use txn_coordinator::Transactions;
 use types::{ErrorCode, ProducerId, Refusal};
 

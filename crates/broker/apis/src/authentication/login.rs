@@ -34,7 +34,7 @@ pub(crate) struct Login {
 }
 
 impl Login {
-    pub fn is_done(&self) -> bool {
+    pub(crate) fn is_done(&self) -> bool {
         self.user.is_some()
     }
 
@@ -142,7 +142,7 @@ fn step(broker: &Broker, cx: &mut ConnContext<Session>, message: &[u8]) -> Resul
     let exchange = cx.session.login().and_then(|login| login.exchange.take());
     let mut exchange = exchange.ok_or_else(|| failed("no mechanism was chosen"))?;
     let mechanism = exchange.mechanism();
-    let accounts = broker.authentication.accounts(broker, &listener, mechanism);
+    let accounts = broker.authentication.accounts(&broker.context, &listener, mechanism);
     let accounts = accounts.ok_or_else(|| failed("the listener does not serve the mechanism"))?;
     let authenticated = match exchange.step(message, &accounts)? {
         Step::Continue(answer) => {

@@ -9,6 +9,7 @@ use protocol::wire::{Response, Writer};
 /// The request that an answer belongs to.
 #[derive(Clone, Copy, Debug)]
 pub struct ReplyTo {
+    /// The API of the request.
     pub key: ApiKey,
     pub(crate) version: i16,
     pub(crate) correlation_id: i32,
@@ -60,4 +61,3 @@ pub(crate) async fn awaited(caller: &Caller, mut reply: Reply) -> Option<Outgoin
         }
     }
 }
-

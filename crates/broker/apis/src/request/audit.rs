@@ -59,7 +59,7 @@ struct Remembered {
 impl Audit {
     /// # Errors
     /// The log cannot be written, or there is no authorizer whose decisions it could tell.
-    pub fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, String> {
+    pub(crate) fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, String> {
         let Some(path) = config.value("thalweg.audit.log").filter(|path| !path.is_empty()) else {
             return Ok(Self(None));
         };

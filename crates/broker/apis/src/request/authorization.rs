@@ -20,9 +20,10 @@ const SQL_TOPIC: &str = "_thalweg_sql";
 
 /// The rights of all callers.
 #[derive(Default)]
-pub struct Rights {
+pub struct Authorization {
     /// `None` when everybody may do everything.
     authorizer: Option<Kept>,
+    /// The audit log.
     pub audit: Audit,
 }
 
@@ -32,7 +33,7 @@ struct Kept {
     current: ArcSwap<Authorizer>,
 }
 
-impl Rights {
+impl Authorization {
     /// As the node's file says; there are no ACLs yet.
     ///
     /// # Errors

@@ -3,15 +3,15 @@
 //! It is made from the connection. A request that another broker forwards in an Envelope (KIP-590) will have the
 //! identity that stands in there.
 
-use partition::partition::Partition;
-use network::FileRange;
 use crate::request::answer::ReplyTo;
-use crate::request::authorization::Rights;
+use crate::request::authorization::Authorization;
 use crate::request::session::LoopShared;
-use network::Timers;
 use coordinator_core::{Now, Ticket};
 use group_coordinator::RequestContext;
+use network::FileRange;
+use network::Timers;
 use network::{Outgoing, Reply};
+use partition::partition::Partition;
 use protocol::ApiKey;
 use protocol::wire::{Request, Response};
 use record::Scratch;
@@ -30,7 +30,7 @@ pub struct Principal {
 }
 
 impl Principal {
-    pub fn new(kind: String, name: String) -> Self {
+    pub(crate) fn new(kind: String, name: String) -> Self {
         Self { kind: Cow::Owned(kind), name: Cow::Owned(name) }
     }
 
@@ -96,12 +96,12 @@ pub struct Caller {
 }
 
 impl Caller {
-    pub fn new(identity: Arc<Identity>, to: ReplyTo, of_loop: Rc<LoopShared>) -> Self {
+    pub(crate) fn new(identity: Arc<Identity>, to: ReplyTo, of_loop: Rc<LoopShared>) -> Self {
         Self { identity, to, of_loop, is_node: false, is_followed: false }
     }
 
     /// Notes whether the connection's next request has begun to arrive.
-    pub fn followed(self, is_followed: bool) -> Caller {
+    pub(crate) fn followed(self, is_followed: bool) -> Caller {
         Caller { is_followed, ..self }
     }
 
@@ -116,7 +116,7 @@ impl Caller {
     }
 
     /// The node itself, for what it does because of this caller's request but not on its behalf.
-    pub fn of_node(&self) -> Caller {
+    pub(crate) fn of_node(&self) -> Caller {
         Caller { is_node: true, ..self.clone() }
     }
 
@@ -203,7 +203,7 @@ impl Caller {
     }
 
     /// For [`Caller::check`] and the like.
-    pub fn rights(&self) -> &Arc<Rights> {
+    pub fn rights(&self) -> &Arc<Authorization> {
         self.of_loop.rights()
     }
 

@@ -5,11 +5,11 @@
 //! ListOffsets (the end, and by time), DeleteRecords, DescribeShareGroupOffsets and a Fetch of such a record wait.
 //! OffsetForLeaderEpoch and DescribeProducers do not: they tell of the log as it is written.
 
-use crate::Broker;
+use network::Timers;
+use partition::ReplicaManager;
 use partition::partition::CommitGroup;
 use partition::partition::Partition;
 use partition::partition::Signal;
-use network::Timers;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{Awaited, ErrorCode, Refusal, TopicPartition};
@@ -37,8 +37,8 @@ impl Commits {
     }
 
     /// Asks for the commits, for all of them at once, and waits until each is done or can never be.
-    pub(crate) async fn wait(&mut self, broker: &Broker, timers: &Timers) {
-        let deadline = broker.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
+    pub(crate) async fn wait(&mut self, manager: &ReplicaManager, timers: &Timers) {
+        let deadline = manager.context.clock.monotonic().plus_millis(COMMIT_WAIT_MS_MAX);
         let signal = Arc::new(Signal::default());
         loop {
             signal.expect(self.open.len());
@@ -54,7 +54,7 @@ impl Commits {
             if self.open.is_empty() {
                 return;
             }
-            if !broker.manager.wait(timers, &signal, deadline).await {
+            if !manager.wait(timers, &signal, deadline).await {
                 self.open.retain(|_, (partition, end)| {
                     partition.forget(&signal);
                     partition.is_committed(*end) == Ok(false)

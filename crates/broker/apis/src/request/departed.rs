@@ -21,6 +21,7 @@ pub struct Departed {
 }
 
 impl Departed {
+    /// Creates the list. A fenced broker stays in it for `listed_for_ms`.
     pub fn new(clock: Arc<dyn Clock>, listed_for_ms: i64) -> Self {
         Self { clock, listed_for_ms, brokers: Mutex::default() }
     }

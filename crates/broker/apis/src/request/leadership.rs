@@ -13,9 +13,9 @@
 //! each of them is asked whether it knows a newer epoch, as in Raft's ReadIndex. OffsetForLeaderEpoch serves for that,
 //! because a broker compares the epoch before it looks whether it leads (KIP-320).
 
-use crate::Broker;
-use network::Timers;
 use metadata::MetadataImage;
+use network::Timers;
+use partition::ReplicaManager;
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
@@ -33,12 +33,16 @@ const PAUSE: Duration = Duration::from_millis(20);
 
 /// Those of `claimed` for which no successor had begun to lead before this call, as far as that is known within
 /// [`PATIENCE`].
-pub(crate) async fn confirm(broker: &Broker, timers: &Timers, claimed: BTreeSet<Leadership>) -> BTreeSet<Leadership> {
+pub(crate) async fn confirm(
+    manager: &ReplicaManager,
+    timers: &Timers,
+    claimed: BTreeSet<Leadership>,
+) -> BTreeSet<Leadership> {
     let mut confirmed = BTreeSet::new();
     if !claimed.is_empty() {
         let each = async {
             for leadership in claimed {
-                confirmed.extend(leadership.is_confirmed(broker).await.then_some(leadership));
+                confirmed.extend(leadership.is_confirmed(manager).await.then_some(leadership));
             }
         };
         let _in_time = timers.within(PATIENCE, each).await;
@@ -63,11 +67,11 @@ impl Leadership {
         Some(Leadership { topic, topic_id: known.id(), index, epoch: partition.leader_epoch })
     }
 
-    async fn is_confirmed(&self, broker: &Broker) -> bool {
-        let mut confirmed = BTreeSet::from([broker.context.node_id]);
-        while let Some(candidates) = self.candidates(broker) {
+    async fn is_confirmed(&self, manager: &ReplicaManager) -> bool {
+        let mut confirmed = BTreeSet::from([manager.context.node_id]);
+        while let Some(candidates) = self.candidates(manager) {
             for node in &candidates - &confirmed {
-                match self.ask(broker, node).await[..] {
+                match self.ask(manager, node).await[..] {
                     [ErrorCode::NotLeaderOrFollower, ErrorCode::UnknownLeaderEpoch] => drop(confirmed.insert(node)),
                     [ErrorCode::FencedLeaderEpoch, _] => return false,
                     // It is dead and about to leave the ISR, or has yet to hear of this epoch.
@@ -83,9 +87,9 @@ impl Leadership {
     }
 
     /// The nodes that may be elected; `None` when this node knows that the epoch is over.
-    fn candidates(&self, broker: &Broker) -> Option<BTreeSet<NodeId>> {
-        let replica = broker.manager.partitions.get(self.topic_id, self.index)?.view(self.topic_id);
-        let image = broker.context.quorum.borrowed_image();
+    fn candidates(&self, manager: &ReplicaManager) -> Option<BTreeSet<NodeId>> {
+        let replica = manager.partitions.get(self.topic_id, self.index)?.view(self.topic_id);
+        let image = manager.context.quorum.borrowed_image();
         let known = image.topics().by_id(self.topic_id)?.partition(self.index)?;
         let all = known.isr.iter().chain(&known.elr).chain(&replica.maximal_isr);
         (replica.leads && replica.leader_epoch == self.epoch).then(|| all.copied().collect())
@@ -93,7 +97,7 @@ impl Leadership {
 
     /// The error codes with which a node answers for this epoch and for the next; none when it does not answer. The
     /// first alone would not tell a follower from a node that has no replica any more.
-    async fn ask(&self, broker: &Broker, node: NodeId) -> Vec<ErrorCode> {
+    async fn ask(&self, manager: &ReplicaManager, node: NodeId) -> Vec<ErrorCode> {
         let asked = |current_leader_epoch| OffsetForLeaderPartition {
             partition: self.index,
             current_leader_epoch,
@@ -102,9 +106,10 @@ impl Leadership {
         };
         let partitions = vec![asked(self.epoch.0), asked(self.epoch.0.saturating_add(1))];
         let topics = vec![OffsetForLeaderTopic { topic: self.topic.into(), partitions, ..Default::default() }];
-        let request = OffsetForLeaderEpochRequest { replica_id: broker.context.node_id.0, topics, ..Default::default() };
-        let Some(address) = broker.context.address_of(node) else { return Vec::new() };
-        let answered = broker.context.lanes.epochs.exchange(&address, &request, VERSION, TIMEOUT, |response| {
+        let request =
+            OffsetForLeaderEpochRequest { replica_id: manager.context.node_id.0, topics, ..Default::default() };
+        let Some(address) = manager.context.address_of(node) else { return Vec::new() };
+        let answered = manager.context.lanes.epochs.exchange(&address, &request, VERSION, TIMEOUT, |response| {
             let answers = response.topics.iter().flat_map(|topic| &topic.partitions);
             answers.filter_map(|answer| ErrorCode::from_code(answer.error_code)).collect()
         });

@@ -24,7 +24,7 @@ const PAUSE: Duration = Duration::from_millis(5);
 
 /// The requests that wait for signs of life.
 #[derive(Default)]
-pub struct Living(Mutex<Rounds>);
+pub struct LivenessProbes(Mutex<Rounds>);
 
 #[derive(Default)]
 struct Rounds {
@@ -32,7 +32,7 @@ struct Rounds {
     waiting: Vec<oneshot::Sender<()>>,
 }
 
-impl Living {
+impl LivenessProbes {
     /// Waits for a round that begins after this call. True when the caller has to run it.
     fn join(&self) -> (oneshot::Receiver<()>, bool) {
         let (told, is_over) = oneshot::channel();

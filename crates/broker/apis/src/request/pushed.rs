@@ -18,6 +18,7 @@ const TEXT_MAX: usize = 200;
 pub struct Subscription {
     /// How their names begin; none for no metrics.
     pub metrics: Vec<String>,
+    /// How often the client must push.
     pub interval_ms: i32,
 }
 
@@ -32,7 +33,9 @@ impl Subscription {
 /// Why a push is not taken.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PushRefused {
+    /// The client pushed before its interval was over.
     TooEarly,
+    /// The metrics are not valid OTLP.
     Malformed,
 }
 
@@ -54,6 +57,7 @@ pub struct Pushed {
 }
 
 impl Pushed {
+    /// Creates a store for at most `series_max` series.
     pub fn new(series_max: usize) -> Self {
         Self { series_max, clients: Mutex::default() }
     }

@@ -1,16 +1,16 @@
 //! One connection as the node remembers it, and the things that all connections of an event loop share.
 
 use crate::authentication::login::Login;
-use crate::Broker;
-use partition::partition::Partition;
 use crate::request::answer::ReplyTo;
+use crate::request::authorization::Authorization;
 use crate::request::caller::Caller;
 use crate::request::caller::Identity;
 use crate::request::caller::Principal;
 use crate::request::caller::Proof;
-use crate::request::authorization::Rights;
 use crate::request::throttle::Throttle;
+use coordinator_runtime::Coordinators;
 use network::Timers;
+use partition::partition::Partition;
 use protocol::ApiKey;
 use record::Scratch;
 use std::cell::{Cell, RefCell, RefMut};
@@ -24,7 +24,7 @@ use types::Monotonic;
 pub struct LoopShared {
     scratch: RefCell<Scratch>,
     timers: Timers,
-    rights: Arc<Rights>,
+    rights: Arc<Authorization>,
     pub(super) throttle: Arc<Throttle>,
     /// The address of the partition that was last produced to. It is only compared.
     last_produced: Cell<usize>,
@@ -37,12 +37,12 @@ impl fmt::Debug for LoopShared {
 }
 
 impl LoopShared {
-    pub fn new(rights: Arc<Rights>, throttle: Arc<Throttle>) -> Self {
+    pub(crate) fn new(rights: Arc<Authorization>, throttle: Arc<Throttle>) -> Self {
         Self { scratch: RefCell::default(), timers: Timers::default(), rights, throttle, last_produced: Cell::new(0) }
     }
 
     /// The rights of all callers.
-    pub fn rights(&self) -> &Arc<Rights> {
+    pub fn rights(&self) -> &Arc<Authorization> {
         &self.rights
     }
 
@@ -77,7 +77,7 @@ pub struct Session {
 }
 
 impl Session {
-    pub fn new(
+    pub(crate) fn new(
         listener: Arc<str>,
         is_controller_listener: bool,
         remote: IpAddr,
@@ -141,8 +141,8 @@ impl Session {
     }
 
     /// The share groups' members that fetch on this connection.
-    pub fn shares(&mut self, broker: &Arc<Broker>) -> &mut coordinator_runtime::shares::Connection {
-        self.shares.get_or_insert_with(|| Box::new(coordinator_runtime::shares::Connection::new(&broker.coordinators)))
+    pub fn shares(&mut self, coordinators: &Arc<Coordinators>) -> &mut coordinator_runtime::shares::Connection {
+        self.shares.get_or_insert_with(|| Box::new(coordinator_runtime::shares::Connection::new(&coordinators)))
     }
 
     /// Whether the connection came in on a controller's listener.

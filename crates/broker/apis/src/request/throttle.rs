@@ -13,7 +13,7 @@ use network::{Mute, Outgoing, Reply};
 use node_context::quota_window;
 use parking_lot::Mutex;
 use protocol::ApiKey;
-use quota::{Entity, EntityKind, Meters, Quota, Table, Window};
+use quota::{Entity, EntityKind, Meters, Quota, Table};
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -30,7 +30,6 @@ pub struct Throttle {
     is_on: AtomicBool,
     meters: Mutex<Meters>,
 }
-
 
 /// The quotas of a cluster.
 pub fn table(image: &MetadataImage) -> Table {

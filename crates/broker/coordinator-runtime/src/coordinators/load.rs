@@ -1,8 +1,8 @@
 //! Folds a partition's log into a shard.
 
 use super::Hosted;
-use partition::partition::Partition;
 use coordinator_core::{Origin, Outcome, Shard};
+use partition::partition::Partition;
 use record::control::{ControlType, EndTxnMarker};
 use record::{BatchView, Batches, Scratch};
 use std::ops::ControlFlow;

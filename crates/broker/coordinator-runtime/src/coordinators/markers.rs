@@ -6,13 +6,13 @@
 
 use super::Errand;
 use crate::Coordinators;
-use partition::partition::CommitGroup;
-use partition::partition::Partition;
-use partition::partition::Signal;
 use coordinator_core::{Outcome, Transaction, TransactionEnd};
 use group_coordinator::Groups;
 use network::{Address, Outbound};
 use parking_lot::Mutex;
+use partition::partition::CommitGroup;
+use partition::partition::Partition;
+use partition::partition::Signal;
 use protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };
@@ -34,10 +34,13 @@ const WRITE_MARKERS_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// The end of a transaction in one partition.
 pub struct Marker {
+    /// The transaction and its outcome.
     pub end: TransactionEnd,
     /// Its epoch is higher than that of the transaction (KIP-890).
     pub raised: bool,
+    /// The topic name.
     pub topic: Box<str>,
+    /// The partition index.
     pub partition: i32,
 }
 
@@ -162,14 +165,14 @@ struct Telling {
 
 /// The transactions whose partitions are being told.
 #[derive(Default)]
-pub struct Tellings(Mutex<Vec<Telling>>);
+pub struct PendingTxnMarkers(Mutex<Vec<Telling>>);
 
 /// Markers for other nodes, of one round.
 type Elsewhere = BTreeMap<NodeId, Vec<(About, WritableTxnMarker<'static>)>>;
 
 /// One turn: takes up what shards want told, and reports what was.
 pub fn go_on(coordinators: &Arc<Coordinators>) {
-    let mut open = coordinators.tellings.0.lock();
+    let mut open = coordinators.pending_markers.0.lock();
     let mut elsewhere = Elsewhere::new();
     for errand in coordinators.transactions.take_errands() {
         open.extend(tell(coordinators, errand, &mut elsewhere));
@@ -182,7 +185,8 @@ pub fn go_on(coordinators: &Arc<Coordinators>) {
     drop((open, group));
     for Telling { about, partitions, writing, .. } in done {
         let codes = writing.codes().into_iter();
-        about.report(coordinators, partitions.into_iter().zip(codes).map(|((topic, index), code)| (topic, index, code)));
+        about
+            .report(coordinators, partitions.into_iter().zip(codes).map(|((topic, index), code)| (topic, index, code)));
     }
     elsewhere.into_iter().for_each(|(node, markers)| ask(coordinators, node, markers));
 }
@@ -223,7 +227,13 @@ fn tell(coordinators: &Arc<Coordinators>, errand: Errand<Transactions>, elsewher
 /// Whether a partition that the published metadata lack is gone. It may instead have come with the change that has
 /// brought the shard here.
 fn is_deleted(coordinators: &Coordinators, topic: &str, partition: i32) -> bool {
-    coordinators.context.quorum.committed_image().topics().by_name(topic).is_none_or(|topic| topic.partition(partition).is_none())
+    coordinators
+        .context
+        .quorum
+        .committed_image()
+        .topics()
+        .by_name(topic)
+        .is_none_or(|topic| topic.partition(partition).is_none())
 }
 
 fn write_own(

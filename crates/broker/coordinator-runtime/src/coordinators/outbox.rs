@@ -22,7 +22,7 @@ pub struct Outbox<M: Hosted> {
 }
 
 impl<M: Hosted> Outbox<M> {
-    pub fn new(driver: Arc<Driver>) -> Self {
+    pub(crate) fn new(driver: Arc<Driver>) -> Self {
         Self { driver, errands: Mutex::default() }
     }
 

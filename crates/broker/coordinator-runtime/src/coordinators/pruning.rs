@@ -31,9 +31,9 @@ struct State {
 
 /// The cuts of all shards of this node.
 #[derive(Default)]
-pub struct Cuts(Mutex<State>);
+pub struct StatePruning(Mutex<State>);
 
-impl Cuts {
+impl StatePruning {
     /// Looks which logs can be cut. The coordinators' thread calls this again at the time that it returns.
     pub fn drive(&self, coordinators: &Coordinators) -> Option<Monotonic> {
         let indexes = coordinators.share_states.indexes();

@@ -3,10 +3,10 @@
 use super::Coordinator;
 use super::Driver;
 use super::Hosted;
-use partition::Partitions;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
 use metadata::MetadataImage;
+use partition::Partitions;
 use share_coordinator::coordinator::Settings;
 use share_coordinator::{Record, ShareStates};
 use std::sync::Arc;

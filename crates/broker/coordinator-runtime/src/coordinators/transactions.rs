@@ -3,10 +3,10 @@
 use super::Coordinator;
 use super::Driver;
 use super::Hosted;
-use partition::Partitions;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
 use metadata::{MetadataImage, TRANSACTION_VERSION};
+use partition::Partitions;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use telemetry::{CoordinatorMetrics, Metrics};

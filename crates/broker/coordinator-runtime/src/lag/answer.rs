@@ -4,7 +4,6 @@ use super::count;
 use super::log;
 use crate::Coordinators;
 use crate::coordinators::GroupCoordinator;
-use authorizer::{Operation, Resource};
 use consumer_lag::report::{self, Place};
 use consumer_lag::{Chunk, Trend};
 use protocol::extension::GROUP_LAG;
@@ -56,7 +55,12 @@ pub fn listed(coordinators: &Coordinators, may_know: MayDescribe<'_>, group: &st
 
 /// A group counted now, with its history if `options` want one; `None` when it is not here any more. Topics that the
 /// caller may not know of are left out.
-pub async fn described(coordinators: &Arc<Coordinators>, may_know: MayDescribe<'_>, group: &str, options: &[u8]) -> Option<Vec<u8>> {
+pub async fn described(
+    coordinators: &Arc<Coordinators>,
+    may_know: MayDescribe<'_>,
+    group: &str,
+    options: &[u8],
+) -> Option<Vec<u8>> {
     let report = match Options::parse(options) {
         Ok(options) => describe(coordinators, may_know, group, &options).await?,
         Err(why) => json!({"error": why}),
@@ -64,7 +68,12 @@ pub async fn described(coordinators: &Arc<Coordinators>, may_know: MayDescribe<'
     Some(report.to_string().into_bytes())
 }
 
-async fn describe(coordinators: &Arc<Coordinators>, may_know: MayDescribe<'_>, group: &str, options: &Options) -> Option<Value> {
+async fn describe(
+    coordinators: &Arc<Coordinators>,
+    may_know: MayDescribe<'_>,
+    group: &str,
+    options: &Options,
+) -> Option<Value> {
     let (mut reading, owners) = count::group(coordinators, group)?;
     let all = reading.topics.len();
     reading.topics.retain(|topic| may_know(&topic.name));

@@ -3,13 +3,13 @@
 use super::leader;
 use crate::Coordinators;
 use crate::coordinators::GroupCoordinator;
-use node_context::Pace;
 use crate::shares::persister;
 use consumer_lag::question::OFFSETS_MAX;
 use consumer_lag::{Answer, Count, Log, Question};
 use group_coordinator::Reading;
 use group_coordinator::journal::Owners;
 use network::{Outbound, ResponseBody};
+use node_context::YieldBudget;
 use protocol::extension::GROUP_LAG;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::list_offsets_response::ListOffsetsResponse;
@@ -36,16 +36,21 @@ const NO_COMMIT: i64 = -1;
 /// Where a group stands in a partition.
 #[derive(Clone, Debug)]
 pub struct Place {
+    /// The group ID.
     pub group: Arc<str>,
+    /// The topic name.
     pub topic: Arc<str>,
     id: Uuid,
+    /// The partition index.
     pub partition: i32,
     /// The group's offset; where a share group begins, once the share coordinator has told.
     pub committed: Option<i64>,
     is_share: bool,
     /// Records after its offset that a share group is done with.
     done: u64,
+    /// The state of the partition's log, if its leader has reported it.
     pub log: Option<Log>,
+    /// The lag.
     pub count: Count,
 }
 
@@ -93,7 +98,7 @@ pub async fn count(coordinators: &Arc<Coordinators>, places: &mut [Place], is_ex
     let mut elsewhere: BTreeMap<NodeId, Vec<&mut Place>> = BTreeMap::new();
     // Groups at the same offset share one look at the log, as they do when another node leads.
     let mut here: BTreeMap<(Uuid, i32, i64), Option<Answer>> = BTreeMap::new();
-    let mut pace = Pace::new(&coordinators.context.clock);
+    let mut pace = YieldBudget::new(&coordinators.context.clock);
     for place in places {
         pace.give_way().await;
         match coordinators.context.leader_of(place.id, &place.topic, place.partition) {

@@ -1,9 +1,9 @@
 //! Counts the records that groups have left in a partition that this node leads.
 
+use consumer_lag::{Answer, Question, Readable, Walk};
 use partition::partition::Isolation;
 use partition::partition::Partition;
 use partition::partition::ReadRequest;
-use consumer_lag::{Answer, Question, Readable, Walk};
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Refusal};
 

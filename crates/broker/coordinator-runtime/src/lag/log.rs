@@ -1,13 +1,13 @@
 //! The topic that the histories of groups are in: an ordinary compacted one, which any client may read and Kafka takes
 //! over with the rest. A group's records are in the partition whose number its partition of `__consumer_offsets` has.
 
-use node_context::{CREATE_TOPICS_VERSION, GROUP_LAG_TOPIC as TOPIC};
 use crate::Coordinators;
 use crate::coordinators::Hosted;
-use node_context::Pace;
 use consumer_lag::Record;
 use group_coordinator::Groups;
 use metadata::MetadataImage;
+use node_context::YieldBudget;
+use node_context::{CREATE_TOPICS_VERSION, GROUP_LAG_TOPIC as TOPIC};
 use protocol::messages::create_topics_request::{
     CreatableReplicaAssignment, CreatableTopic, CreatableTopicConfig, CreateTopicsRequest,
 };
@@ -122,10 +122,11 @@ async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Resu
     let data = PartitionProduceData { index, records, ..PartitionProduceData::default() };
     let topic = TopicProduceData { name: TOPIC.into(), partition_data: vec![data], ..TopicProduceData::default() };
     let request = ProduceRequest { acks: 1, timeout_ms: 5_000, topic_data: vec![topic], ..ProduceRequest::default() };
-    let asked = coordinators.context.lanes.observation.exchange(&address, &request, PRODUCE_VERSION, TIMEOUT, |response| {
-        let mut answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
-        answers.next().map(|one| one.error_code)
-    });
+    let asked =
+        coordinators.context.lanes.observation.exchange(&address, &request, PRODUCE_VERSION, TIMEOUT, |response| {
+            let mut answers = response.responses.iter().flat_map(|topic| &topic.partition_responses);
+            answers.next().map(|one| one.error_code)
+        });
     match asked.await.map_err(|error| error.to_string())? {
         Some(0) => Ok(()),
         code => Err(format!("its leader refuses with code {code:?}")),
@@ -137,7 +138,8 @@ type See<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
 
 /// Shows each record of a partition, in their order.
 pub(super) async fn read(coordinators: &Coordinators, index: i32, see: &mut See<'_>) -> Result<(), String> {
-    let (mut at, mut scratch, mut pace) = (Offset(0), Scratch::default(), Pace::new(&coordinators.context.clock));
+    let (mut at, mut scratch, mut pace) =
+        (Offset(0), Scratch::default(), YieldBudget::new(&coordinators.context.clock));
     loop {
         let bytes = read_some(coordinators, index, &mut at).await?;
         let before = at;
@@ -176,13 +178,14 @@ async fn read_some(coordinators: &Coordinators, index: i32, at: &mut Offset) -> 
     };
     let topic = FetchTopic { topic: TOPIC.into(), partitions: vec![wanted], ..FetchTopic::default() };
     let request = FetchRequest { max_bytes: READ_BYTES as i32, topics: vec![topic], ..FetchRequest::default() };
-    let asked = coordinators.context.lanes.observation.exchange(&address, &request, FETCH_VERSION, TIMEOUT, |response| {
-        let mut answers = response.responses.into_iter().flat_map(|topic| topic.partitions);
-        answers.next().map(|one| {
-            let bytes = if let Records::Bytes(bytes) = &one.records { bytes.to_vec() } else { Vec::new() };
-            (one.error_code, bytes)
-        })
-    });
+    let asked =
+        coordinators.context.lanes.observation.exchange(&address, &request, FETCH_VERSION, TIMEOUT, |response| {
+            let mut answers = response.responses.into_iter().flat_map(|topic| topic.partitions);
+            answers.next().map(|one| {
+                let bytes = if let Records::Bytes(bytes) = &one.records { bytes.to_vec() } else { Vec::new() };
+                (one.error_code, bytes)
+            })
+        });
     match asked.await.map_err(|error| error.to_string())? {
         Some((0, bytes)) => Ok(bytes),
         answer => Err(format!("its leader refuses with code {:?}", answer.map(|(code, _)| code))),

@@ -13,8 +13,13 @@ pub struct Connection {
 }
 
 impl Connection {
+    /// Creates the state of a connection without share sessions.
     pub fn new(coordinators: &Arc<Coordinators>) -> Self {
-        Self { coordinators: Arc::downgrade(coordinators), number: coordinators.shares.next_connection(), members: BTreeSet::new() }
+        Self {
+            coordinators: Arc::downgrade(coordinators),
+            number: coordinators.shares.next_connection(),
+            members: BTreeSet::new(),
+        }
     }
 
     /// Its number among all that members have fetched on.

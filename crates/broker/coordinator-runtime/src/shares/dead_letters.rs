@@ -10,16 +10,16 @@
 use super::Held;
 use super::persister;
 use crate::Coordinators;
-use node_context::broker_config;
-use partition::partition::Isolation;
-use partition::partition::Partition;
-use partition::partition::ReadRequest;
 use authorizer::{Action, Operation, Principal, Resource};
 use config::NodeConfig;
 use controller::DeadLetterAuthor;
 use metadata::MetadataImage;
 use network::Outbound;
+use node_context::broker_config;
 use parking_lot::Mutex;
+use partition::partition::Isolation;
+use partition::partition::Partition;
+use partition::partition::ReadRequest;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::ProduceResponse;
 use protocol::wire::{Decode, Reader, Records};
@@ -71,7 +71,12 @@ type Copied = (Option<Vec<u8>>, Option<Vec<u8>>);
 
 impl Letters {
     /// Takes letters that are known to be dead.
-    pub(super) fn add(&self, coordinators: &Coordinators, held: &Arc<Held>, dead: impl IntoIterator<Item = DeadLetters>) {
+    pub(super) fn add(
+        &self,
+        coordinators: &Coordinators,
+        held: &Arc<Held>,
+        dead: impl IntoIterator<Item = DeadLetters>,
+    ) {
         let due = coordinators.context.clock.monotonic();
         let letter = |dead: DeadLetters| Letter { held: Arc::clone(held), dead, attempts: 0, due, appended: None };
         let letters: Vec<Letter> = dead.into_iter().flat_map(portions).map(letter).collect();

@@ -4,9 +4,9 @@ use super::persister;
 use super::persister::Ask;
 use super::settings::Reset;
 use crate::Coordinators;
+use parking_lot::Mutex;
 use partition::partition::Partition;
 use partition::partition::Signal;
-use parking_lot::Mutex;
 use share_coordinator::coordinator::{NO_START, Reply};
 use share_coordinator::{Key, SharePartition, Write, Written};
 use std::sync::Arc;
@@ -36,7 +36,9 @@ impl State {
 
 /// A partition as one share group reads it.
 pub struct Held {
+    /// The group and the topic partition.
     pub key: Key,
+    /// The underlying partition.
     pub partition: Arc<Partition>,
     /// The epoch that this node leads it in.
     pub epoch: LeaderEpoch,
@@ -73,6 +75,7 @@ impl Held {
         }
     }
 
+    /// Stops waking `signal`.
     pub fn forget(&self, signal: &Arc<Signal>) {
         self.state.lock().readers.retain(|known| !Arc::ptr_eq(known, signal));
     }

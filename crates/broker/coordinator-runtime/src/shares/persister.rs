@@ -29,10 +29,18 @@ const SUMMARY_VERSION: i16 = 1;
 /// A question about one partition of one group.
 #[derive(Clone, Debug)]
 pub enum Ask {
+    /// InitializeShareGroupState.
     Initialize(Initial),
-    Read { leader_epoch: i32 },
+    /// ReadShareGroupState.
+    Read {
+        /// The epoch of the leader that reads.
+        leader_epoch: i32,
+    },
+    /// WriteShareGroupState.
     Write(Written),
+    /// ReadShareGroupStateSummary.
     Summary,
+    /// DeleteShareGroupState.
     Delete,
 }
 
@@ -67,6 +75,7 @@ async fn ask_once(coordinators: &Arc<Coordinators>, key: &Key, ask: &Ask) -> Res
     }
 }
 
+/// Returns the error for a coordinator that has moved before it responded.
 pub fn gone() -> Refusal {
     Refusal::new(ErrorCode::NotCoordinator, "the share coordinator has moved while the request waited")
 }

@@ -2,9 +2,9 @@
 //! the broker's.
 
 use super::dead_letters::Target;
-use partition::partition::Isolation;
 use config::NodeConfig;
 use metadata::MetadataImage;
+use partition::partition::Isolation;
 use share_coordinator::Limits;
 
 /// The type of a group's configs among all that have some.
@@ -45,7 +45,9 @@ pub(crate) enum Reset {
 /// The settings in force of one group.
 #[derive(Clone, Debug)]
 pub struct Settings {
+    /// The limits on locks, deliveries and in-flight records.
     pub limits: Limits,
+    /// `share.isolation.level`.
     pub isolation: Isolation,
     pub(crate) reset: Reset,
     /// Whether each key keeps its order.

@@ -39,7 +39,8 @@ pub(super) struct Paced<'a> {
 
 impl<'a> Paced<'a> {
     pub(super) fn new(manager: &'a ReplicaManager, thread: Thread<'a>) -> Self {
-        let limit = manager.context.config.value("log.cleaner.io.max.bytes.per.second").and_then(|value| value.parse().ok());
+        let limit =
+            manager.context.config.value("log.cleaner.io.max.bytes.per.second").and_then(|value| value.parse().ok());
         Self::within(manager.context.clock.as_ref(), thread, limit.filter(|limit| *limit > 0.0).unwrap_or(f64::MAX))
     }
 

@@ -99,11 +99,7 @@ impl Partition {
     ///
     /// # Errors
     /// INVALID_TXN_STATE when the transaction has ended since.
-    pub fn admit_transaction(
-        &self,
-        (id, epoch): Transaction,
-        new: Option<NewTransaction>,
-    ) -> Result<(), Refusal> {
+    pub fn admit_transaction(&self, (id, epoch): Transaction, new: Option<NewTransaction>) -> Result<(), Refusal> {
         let state = self.lock();
         state.check(LeaderEpoch::NONE)?;
         Ok(state.log.producers().admit(id, epoch, new)?)
@@ -133,11 +129,7 @@ impl Partition {
     }
 
     /// As [`Partition::append_produced`] with acks=all, and requests the commit itself.
-    pub fn append_and_commit(
-        self: &Arc<Self>,
-        batch: &ValidBatch<'_>,
-        now: Timestamp,
-    ) -> Result<Written, Refusal> {
+    pub fn append_and_commit(self: &Arc<Self>, batch: &ValidBatch<'_>, now: Timestamp) -> Result<Written, Refusal> {
         self.append_for_producer(batch, -1, Asks::Append, None, now)
     }
 

@@ -1,8 +1,8 @@
 //! Copying from the leader: what a follower appends, and where it cuts its log.
 
-use super::append::append_refusal;
 use super::Partition;
 use super::Queued;
+use super::append::append_refusal;
 use super::offline;
 use super::wake;
 use log_dirs::Commit;

@@ -15,12 +15,17 @@ use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Refusal,
 /// A fetch's question to one partition.
 #[derive(Clone, Copy, Debug)]
 pub struct ReadRequest {
+    /// The first offset to read.
     pub offset: Offset,
+    /// The maximum number of bytes to return.
     pub bytes_max: usize,
     /// The first batch comes whole, whatever its size (KIP-74).
     pub at_least_one: bool,
+    /// The offset that bounds the read: log end, high watermark or last stable offset.
     pub isolation: Isolation,
+    /// The leader epoch that the reader knows (KIP-320).
     pub current_leader_epoch: LeaderEpoch,
+    /// The epoch of the reader's last batch, to detect divergence (KIP-595).
     pub last_fetched_epoch: LeaderEpoch,
     /// The follower that asks, when, and where its log starts; `None` for a consumer.
     pub follower: Option<(Follower, Monotonic, Offset)>,
@@ -31,9 +36,13 @@ pub struct ReadRequest {
 /// The partition's answer to a fetch.
 #[derive(Debug)]
 pub struct ReadOutcome {
+    /// The offset below which records are committed.
     pub high_watermark: Offset,
+    /// The offset below which all transactions are decided.
     pub last_stable_offset: Offset,
+    /// The log start offset.
     pub log_start: Offset,
+    /// The batches, as a range of a segment.
     pub slice: Option<Slice>,
     /// The records that are asked for are in tiered storage only: they have to be fetched from there.
     pub is_tiered: bool,
@@ -41,6 +50,7 @@ pub struct ReadOutcome {
     pub fetched: Option<Records>,
     /// The offset is that of a record that was written and is not on disk yet, so that it cannot be shown.
     pub awaits_sync: bool,
+    /// The aborted transactions in that range, for `read_committed` readers.
     pub aborted: Option<Vec<TxnEntry>>,
     /// Where the reader's log departs from this one: an epoch and its end.
     pub diverging: Option<(LeaderEpoch, Offset)>,
@@ -158,8 +168,11 @@ pub(super) fn read_refusal(error: ReadError) -> Refusal {
 /// A place in the log; `None` when no record matches.
 #[derive(Clone, Copy, Debug)]
 pub struct FoundOffset {
+    /// The record's timestamp.
     pub timestamp: Timestamp,
+    /// The record's offset.
     pub offset: i64,
+    /// The leader epoch at that offset.
     pub epoch: Option<LeaderEpoch>,
 }
 
@@ -343,11 +356,7 @@ impl Partition {
     }
 
     /// The record with the largest timestamp, if it can be read.
-    pub fn at_max_timestamp(
-        &self,
-        epoch: LeaderEpoch,
-        isolation: Isolation,
-    ) -> Result<Option<FoundOffset>, Refusal> {
+    pub fn at_max_timestamp(&self, epoch: LeaderEpoch, isolation: Isolation) -> Result<Option<FoundOffset>, Refusal> {
         let mut state = self.lock();
         state.check(epoch)?;
         let found = state.log.max_timestamp().map_err(read_refusal)?;

@@ -1,11 +1,11 @@
 mod gather;
 
-use super::append::Asks;
 use super::CommitGroup;
 use super::Event;
 use super::Home;
 use super::Partition;
 use super::Signal;
+use super::append::Asks;
 use super::log_config;
 use config::TopicConfig;
 use log_dirs::Room;

@@ -22,6 +22,7 @@ impl State {
 }
 
 impl Partition {
+    /// Returns the offset after the last record in remote storage.
     pub fn tiered_to(&self) -> Offset {
         self.latest_tiered(types::LeaderEpoch::NONE).map_or(Offset::ZERO, |found| Offset(found.offset + 1))
     }

@@ -3,19 +3,19 @@
 //!
 //! An error without a refusal means that the leader did not answer. The copier tries again after a pause.
 
-use super::Copier;
+use super::Fetcher;
 use super::PATIENCE;
+use crate::Key;
 use node_context::broker_config;
 use partition::flush::checkpoint;
 use partition::partition::Copied;
 use partition::partition::Partition;
-use crate::Key;
-use remote_log_runtime::StateAfter;
 use partition_log::checkpoint_name::{CLEANER, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::offset_for_leader_epoch_request::{
     OffsetForLeaderEpochRequest, OffsetForLeaderPartition, OffsetForLeaderTopic,
 };
+use remote_log_runtime::StateAfter;
 use std::borrow::Cow;
 use types::{ErrorCode, LeaderEpoch, Offset, Refusal};
 
@@ -27,7 +27,7 @@ const LATEST: i64 = -1;
 const EARLIEST_LOCAL: i64 = -4;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 
-impl Copier {
+impl Fetcher {
     /// Cuts the log where it diverges from the leader's; `shared` is the newest epoch of both, and its end there.
     pub(super) fn cut(
         &self,

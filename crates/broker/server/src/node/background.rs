@@ -2,11 +2,11 @@
 //!
 //! It ticks ten times a second and may wait for disks. Work that must be on time belongs in [`super::heartbeat`].
 
-use partition::flush::checkpoint;
 use super::interval::Interval;
-use node_context::stage;
 use apis::Broker;
 use log_dirs::LogDirHandle;
+use node_context::stage;
+use partition::flush::checkpoint;
 use partition_log::checkpoint_name;
 use raft_runtime::SnapshotPolicy;
 use std::sync::Arc;
@@ -106,7 +106,13 @@ impl Background {
     fn look_for_laggards(&self, now: Monotonic) {
         let lag_max_ms = self.broker.context.config.number("replica.lag.time.max.ms");
         for (key, partition) in self.broker.manager.partitions.with_keys() {
-            self.broker.replicas.in_sync.look(key, &partition, &self.broker.context.quorum.borrowed_image(), now, lag_max_ms);
+            self.broker.replicas.in_sync.look(
+                key,
+                &partition,
+                &self.broker.context.quorum.borrowed_image(),
+                now,
+                lag_max_ms,
+            );
         }
     }
 

@@ -4,57 +4,56 @@ mod subscriber;
 
 use super::StartError;
 use super::dirs::Dirs;
-use apis::api::records::fetch::FollowerFetches;
-use apis::api::service::ConnectionMetrics;
-use apis::authentication::Authentication;
-use apis::authentication::token_key;
-use apis::Broker;
-use coordinator_runtime::GroupProtocols;
-use node_context::NodeEndpoint;
-use coordinator_runtime::coordinators::markers::Tellings;
-use coordinator_runtime::coordinators::Cuts;
-use coordinator_runtime::coordinators::Driver;
-use coordinator_runtime::coordinators::GroupCoordinator;
-use coordinator_runtime::coordinators::ProducerIds;
-use coordinator_runtime::coordinators::ShareCoordinator;
-use coordinator_runtime::coordinators::TransactionCoordinator;
-use coordinator_runtime::coordinators::group_settings;
-use coordinator_runtime::coordinators::share_settings;
-use coordinator_runtime::coordinators::transaction_settings;
-use node_context::Halt;
-use coordinator_runtime::lag::Histories;
 use crate::node::environment::Environment;
-use node_context::Lanes;
 use crate::node::environment::Network;
 use crate::node::lifecycle::HEARTBEAT_VERSION;
 use crate::node::lifecycle::REGISTRATION_VERSION;
 use crate::node::lifecycle::Registration;
-use node_context::stage;
 use crate::node::watches;
-use partition::Ahead;
-use partition::Folders;
-use partition::Partitions;
-use replica_fetcher::Replicas;
-use apis::request::liveness::Living;
+use apis::Broker;
+use apis::api::FollowerFetches;
+use apis::api::service::ConnectionMetrics;
+use apis::authentication::Authentication;
+use apis::authentication::token_key;
+use apis::request::authorization::Authorization;
+use apis::request::liveness::LivenessProbes;
 use apis::request::pushed::Pushed;
-use coordinator_runtime::shares::Shares;
-use remote_log_runtime::Tiers;
 use config::{Endpoint, Listener, NodeConfig};
 use controller::{Controller, Settings, TokenRules};
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::GroupProtocols;
+use coordinator_runtime::coordinators::Driver;
+use coordinator_runtime::coordinators::GroupCoordinator;
+use coordinator_runtime::coordinators::ProducerIds;
+use coordinator_runtime::coordinators::ShareCoordinator;
+use coordinator_runtime::coordinators::StatePruning;
+use coordinator_runtime::coordinators::TransactionCoordinator;
+use coordinator_runtime::coordinators::group_settings;
+use coordinator_runtime::coordinators::markers::PendingTxnMarkers;
+use coordinator_runtime::coordinators::share_settings;
+use coordinator_runtime::coordinators::transaction_settings;
+use coordinator_runtime::lag::Histories;
+use coordinator_runtime::shares::Shares;
 use log_dirs::ColdReads;
 use log_dirs::LogDirHandle;
 use log_dirs::RecoveryProgress;
 use network::{ConnectionQuotas, ListenerOptions, RequestMemory, SocketPeers};
-use apis::request::authorization::Rights;
-use coordinator_runtime::Coordinators;
+use node_context::Halt;
 use node_context::NodeContext;
+use node_context::NodeEndpoint;
+use node_context::PeerConnections;
+use node_context::stage;
 use parking_lot::Mutex;
+use partition::Folders;
+use partition::Partitions;
+use partition::Preloader;
 use partition::ReplicaManager;
-use partition_log::{Committed, DiskError, SyncTicket};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_registration_request::{self as registration, BrokerRegistrationRequest};
 use protocol::messages::controller_registration_request::{self, ControllerRegistrationRequest};
 use raft_runtime::{ControllerLink, MetadataQuorum, Surroundings, Ways};
+use remote_log_runtime::RemoteLogManager;
+use replica_fetcher::Replicas;
 use replication::FetchSessions;
 use std::borrow::Cow;
 use std::net::{Ipv4Addr, SocketAddr, ToSocketAddrs};
@@ -64,7 +63,6 @@ use std::time::Duration;
 use subscriber::{Policies, subscriber};
 use telemetry::Metrics;
 use types::{BrokerEpoch, Clock, NodeId, SeededRng, Uuid};
-
 
 /// Listeners with the addresses that they are bound to.
 pub(super) type Addresses = Vec<(Listener, SocketAddr)>;
@@ -104,7 +102,7 @@ fn partitions(
     (handles, found): (&Arc<Vec<LogDirHandle>>, Folders),
     rng: SeededRng,
 ) -> Arc<Partitions> {
-    let ahead = Ahead::new(Arc::clone(&environment.workers), Arc::clone(progress));
+    let ahead = Preloader::new(Arc::clone(&environment.workers), Arc::clone(progress));
     let clock = Arc::clone(&environment.clock);
     let partitions =
         Partitions::new(config, Arc::clone(handles), found, ahead, environment.disabled_checks, clock, rng);
@@ -123,9 +121,9 @@ fn partitions(
 fn outside(
     config: &Arc<NodeConfig>,
     environment: &Environment,
-) -> Result<(Arc<Authentication>, Option<Arc<Tiers>>), String> {
+) -> Result<(Arc<Authentication>, Option<Arc<RemoteLogManager>>), String> {
     let objects = environment.tiers.as_ref().map(|tiers| Arc::clone(&tiers.objects));
-    Ok((Authentication::new(config)?, Tiers::open(config, objects)?))
+    Ok((Authentication::new(config)?, RemoteLogManager::open(config, objects)?))
 }
 
 fn assemble(
@@ -187,7 +185,7 @@ fn assemble(
         sessions,
         follower_fetches: FollowerFetches::default(),
         pushed: Pushed::new(usize::try_from(config.number("thalweg.metrics.series.max")).unwrap_or(0)),
-        living: Living::default(),
+        living: LivenessProbes::default(),
         departed: policies.departed,
         schemas: OnceLock::new(),
     });
@@ -228,7 +226,7 @@ fn link(
     quorum: &Arc<MetadataQuorum>,
     clock: &Arc<dyn Clock>,
     partitions: &Arc<Partitions>,
-    lanes: &Lanes,
+    lanes: &PeerConnections,
 ) -> ControllerLink {
     let ways = Ways {
         heartbeats: Arc::clone(&lanes.heartbeats),
@@ -249,7 +247,7 @@ struct CoordinatorParts {
 
 impl CoordinatorParts {
     /// Joins the parts with the subsystems that are built after them.
-    fn connect(self, manager: &Arc<ReplicaManager>, rights: Arc<Rights>) -> Arc<Coordinators> {
+    fn connect(self, manager: &Arc<ReplicaManager>, rights: Arc<Authorization>) -> Arc<Coordinators> {
         Arc::new(Coordinators {
             context: Arc::clone(&manager.context),
             manager: Arc::clone(manager),
@@ -258,10 +256,10 @@ impl CoordinatorParts {
             group_protocols: group_protocols(&manager.context.config),
             histories: Histories::default(),
             transactions: self.transactions,
-            tellings: Tellings::default(),
+            pending_markers: PendingTxnMarkers::default(),
             producer_ids: ProducerIds::default(),
             share_states: self.share_states,
-            share_cuts: Cuts::default(),
+            share_pruning: StatePruning::default(),
             shares: self.shares,
             authorize_dead_letters: Box::new(move |action| rights.authorize_deferred("DeadLetterQueue", action)),
         })
@@ -292,7 +290,7 @@ fn around_metadata(
     config: &NodeConfig,
     handles: &[LogDirHandle],
     clock: &Arc<dyn Clock>,
-    lanes: &Lanes,
+    lanes: &PeerConnections,
 ) -> Surroundings {
     let metadata_dir = handles.iter().find(|handle| handle.dir.path() == config.metadata_log_dir);
     let metadata_dir = metadata_dir.expect("the metadata dir is one of the node's");
@@ -303,7 +301,7 @@ fn around_metadata(
 
 /// Creates the connections to the other nodes. Handling a response for replicas, markers or shares can wait for a disk,
 /// so those do not share a thread with heartbeats and the quorum.
-fn lanes(config: &NodeConfig, environment: &Environment, authentication: &Authentication) -> Lanes {
+fn lanes(config: &NodeConfig, environment: &Environment, authentication: &Authentication) -> PeerConnections {
     if let Some(given) = &environment.lanes {
         return given.clone();
     }
@@ -311,7 +309,7 @@ fn lanes(config: &NodeConfig, environment: &Environment, authentication: &Authen
     let (controllers, brokers) = (|| authentication.to_controllers.clone(), || authentication.to_brokers.clone());
     let quorum = SocketPeers::on_demand(id.to_string(), controllers());
     let markers = SocketPeers::on_demand(format!("{id}-markers"), brokers());
-    Lanes {
+    PeerConnections {
         heartbeats: quorum.beside(format!("{id}-heartbeats"), controllers()),
         controller: quorum.beside(format!("{id}-controller"), controllers()),
         forwarded: quorum.beside(format!("{id}-clients"), controllers()),

@@ -3,11 +3,11 @@
 use super::StartError;
 use super::without_logs;
 use crate::node::environment::Environment;
+use config::NodeConfig;
+use log_dirs::LogDirHandle;
 use partition::Folders;
 use partition::Found;
 use partition::Left;
-use config::NodeConfig;
-use log_dirs::LogDirHandle;
 use partition_log::{DiskError, LogDir, LogDirState, LogError, OffsetCheckpoint, PartitionDir, WriteAhead};
 use raft_runtime::{METADATA_DIR, METADATA_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};

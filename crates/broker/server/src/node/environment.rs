@@ -2,7 +2,7 @@
 //! its start, and a source of seeds.
 
 use network::Peers;
-use node_context::Lanes;
+use node_context::PeerConnections;
 use partition::{DisabledSafetyChecks, Workers};
 use partition_log::{BoundedDisk, Disk, RealDisk};
 use remote_storage::ObjectStore;
@@ -21,7 +21,7 @@ pub struct Environment {
     /// How its clients reach it.
     pub network: Network,
     /// How it reaches the other nodes of its cluster; over sockets of its own when there is none.
-    pub lanes: Option<Lanes>,
+    pub lanes: Option<PeerConnections>,
     /// The outside of its tiered storage; what its file names when there is none.
     pub tiers: Option<TiersOutside>,
     /// Threads that open its logs at start.
@@ -47,15 +47,11 @@ pub struct TiersOutside {
     pub peers: Arc<dyn Peers>,
 }
 
-
-
-
-
 /// Workers that are none: the caller does one piece after another, so that each run is like the last.
 #[derive(Clone, Copy, Debug)]
-pub struct InTurn;
+pub struct SequentialExecutor;
 
-impl Workers for InTurn {
+impl Workers for SequentialExecutor {
     fn run(&self, count: usize, work: &(dyn Fn(usize) + Sync)) {
         (0..count).for_each(work);
     }

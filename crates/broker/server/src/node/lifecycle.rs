@@ -6,12 +6,12 @@
 mod listing;
 mod patience;
 
-use apis::Broker;
-use node_context::stage;
 use crate::node::errands::Errands;
 use crate::node::pending_listeners::PendingListeners;
+use apis::Broker;
 use listing::{Listing, register_controller};
 use metadata::BrokerRegistration;
+use node_context::stage;
 use patience::{Patience, Verdict};
 use protocol::messages::broker_heartbeat_request::BrokerHeartbeatRequest;
 use protocol::messages::broker_heartbeat_response::BrokerHeartbeatResponse;
@@ -32,7 +32,6 @@ pub(crate) const HEARTBEAT_VERSION: i16 = 2;
 const TIMEOUT: Duration = Duration::from_secs(2);
 /// Between two attempts to register, and two looks whether the broker may serve, ms.
 const RETRY_MS: i64 = 50;
-
 
 /// The requests by which a node registers.
 #[derive(Clone, Debug)]
@@ -139,9 +138,14 @@ impl Lifecycle {
             Stage::Known => false,
             Stage::New | Stage::Registering(_) | Stage::Told => return,
         };
-        if now >= self.next_broadcast && (is_overdue || self.failure.is_some() || self.broker.context.quorum.is_busy()) {
+        if now >= self.next_broadcast && (is_overdue || self.failure.is_some() || self.broker.context.quorum.is_busy())
+        {
             self.next_broadcast = now.plus_millis(self.interval_ms);
-            self.broker.context.controller.broadcast_heartbeat(HEARTBEAT_VERSION, &self.broker.manager.heartbeat(offline), TIMEOUT);
+            self.broker.context.controller.broadcast_heartbeat(
+                HEARTBEAT_VERSION,
+                &self.broker.manager.heartbeat(offline),
+                TIMEOUT,
+            );
         }
     }
 
@@ -155,7 +159,9 @@ impl Lifecycle {
         match self.patience.judge(now, failure.code, limit_ms) {
             Verdict::Wait => {}
             Verdict::Warn => tracing::warn!(why = %failure.message, "this node waits for its controller"),
-            Verdict::GiveUp => self.broker.context.halt.set(format!("the node cannot join its cluster: {}", failure.message)),
+            Verdict::GiveUp => {
+                self.broker.context.halt.set(format!("the node cannot join its cluster: {}", failure.message))
+            }
         }
     }
 
@@ -290,8 +296,12 @@ impl Lifecycle {
 
     /// Starts serving clients, after the controller has unfenced the broker.
     fn serve(&mut self) {
-        let before =
-            self.broker.context.stage.compare_exchange(stage::STARTING, stage::SERVING, Ordering::AcqRel, Ordering::Acquire);
+        let before = self.broker.context.stage.compare_exchange(
+            stage::STARTING,
+            stage::SERVING,
+            Ordering::AcqRel,
+            Ordering::Acquire,
+        );
         if before.is_ok()
             && let Err(error) = self.listeners.accept()
         {

@@ -51,7 +51,12 @@ fn measure(broker: &Broker) {
     broker.coordinators.groups.measure();
     broker.coordinators.transactions.measure();
     broker.coordinators.share_states.measure();
-    broker.context.metrics.shares.sessions.set(i64::try_from(broker.coordinators.shares.sessions().len()).unwrap_or(i64::MAX));
+    broker
+        .context
+        .metrics
+        .shares
+        .sessions
+        .set(i64::try_from(broker.coordinators.shares.sessions().len()).unwrap_or(i64::MAX));
     measure_replicas(broker);
     metrics.metadata_offset.set(broker.context.quorum.borrowed_image().provenance().offset.0);
     set(&metrics.request_memory, broker.request_memory.used());
@@ -71,7 +76,9 @@ fn measure_replicas(broker: &Broker) {
             }
             led += 1;
             lacking += usize::from(partition.isr.len() < partition.replicas.len());
-            if let Some(partition) = broker.manager.partitions.get(topic.id(), index).filter(|_| partition.replicas.len() > 1) {
+            if let Some(partition) =
+                broker.manager.partitions.get(topic.id(), index).filter(|_| partition.replicas.len() > 1)
+            {
                 let (is_short, behind) = partition.lag();
                 short += usize::from(is_short);
                 lag = lag.max(behind);
@@ -112,7 +119,8 @@ fn of_node(broker: &Broker, image: &MetadataImage, out: &mut Exposition) {
 /// Counts of the records that clients write and read, of all topics and by topic. The sum counts topics that are
 /// deleted by now, too, where there is a count of all.
 fn of_traffic(broker: &Broker, image: &MetadataImage, out: &mut Exposition) {
-    let topics = image.topics().iter().filter_map(|topic| Some((topic.name(), broker.manager.partitions.traffic(topic.id())?)));
+    let topics =
+        image.topics().iter().filter_map(|topic| Some((topic.name(), broker.manager.partitions.traffic(topic.id())?)));
     let topics: Vec<(&Arc<str>, Arc<TopicTraffic>)> = topics.collect();
     let (metrics, produces, fetches) = (&broker.context.metrics, 0, 1);
     type Count = fn(&TopicTraffic) -> &Counter;

@@ -1,8 +1,8 @@
 //! What a node offers to the services in its child processes: its listeners, its ACLs, its users and its audit log.
 
+use apis::Broker;
 use apis::authentication::dynamic_configs;
 use apis::authentication::scram_credential;
-use apis::Broker;
 use apis::request::audit::Decision;
 use auth::{ScramCredential, ScramHash};
 use authorizer::Action;
@@ -34,7 +34,8 @@ impl ServiceHost {
     #[must_use]
     pub fn address_of(&self, listener: &str) -> String {
         let found = self.bound.iter().find(|(name, _)| name == listener).or(self.bound.first());
-        let advertised = self.broker.context.config.listener(listener).map(|listener| listener.advertised.host.as_str());
+        let advertised =
+            self.broker.context.config.listener(listener).map(|listener| listener.advertised.host.as_str());
         let host = advertised.filter(|host| !host.is_empty()).unwrap_or("localhost");
         format!("{host}:{}", found.map_or(0, |(_, address)| address.port()))
     }

@@ -4,43 +4,41 @@
 //! Each method is what one thread of a node does in one turn. Nothing here knows of a simulation, and nothing decides:
 //! the order of the turns is the caller's. Timeouts are tokio's, so futures have to be polled within a runtime.
 
+use super::StartError;
 use super::build::Addresses;
 use super::build::Built;
 use super::build::build;
-use partition::flush::sync_round;
-use super::StartError;
 use super::close;
 use super::failed;
 use super::fence;
 use super::has_successor;
-use node_context::stage;
-use apis::api::service::NodeService;
-use apis::Broker;
-use coordinator_runtime::coordinators;
-use coordinator_runtime::coordinators::GroupCoordinator;
-use coordinator_runtime::coordinators::Hosted;
-use coordinator_runtime::coordinators::TransactionCoordinator;
 use crate::node::background::Background;
 use crate::node::background::remove_due;
-use partition::cleaner;
 use crate::node::environment::Environment;
-use partition::flush;
 use crate::node::heartbeat::Heartbeat;
 use crate::node::lifecycle::Registration;
 use crate::node::pending_listeners::PendingListeners;
-use partition::partition::PartitionView;
-use replica_fetcher::Replicas;
-use replica_fetcher::Syncs;
+use apis::Broker;
+use apis::api::service::NodeService;
 use apis::request::session::Session;
-use remote_log_runtime as tiers;
-use remote_log_runtime::OwnCluster;
 use config::NodeConfig;
+use coordinator_runtime::coordinators::GroupCoordinator;
+use coordinator_runtime::coordinators::Hosted;
+use coordinator_runtime::coordinators::TransactionCoordinator;
 use log_dirs::LogDirHandle;
 use log_dirs::RecoveryProgress;
 use log_dirs::Round;
 use metadata::MetadataImage;
 use network::{ClientSoftware, ConnContext, Mute, Peer, Reply, SendFile, Service, Warming};
+use node_context::stage;
+use partition::cleaner;
+use partition::flush;
+use partition::flush::sync_round;
+use partition::partition::PartitionView;
 use partition_log::SyncTicket;
+use remote_log_runtime as tiers;
+use remote_log_runtime::OwnCluster;
+use replica_fetcher::Syncs;
 use std::cell::RefCell;
 use std::net::SocketAddr;
 use std::pin::Pin;
@@ -258,7 +256,9 @@ impl SteppedNode {
         if let Some(round) = &mut self.rounds[dir] {
             let broker = &self.broker;
             let handle = &broker.manager.log_dirs[dir];
-            round.sync(&|tickets: &[SyncTicket]| sync_round(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets));
+            round.sync(&|tickets: &[SyncTicket]| {
+                sync_round(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
+            });
         }
     }
 
@@ -282,7 +282,8 @@ impl SteppedNode {
         self.background.tick(self.broker.context.clock.monotonic(), self.broker.context.clock.wall());
         remove_due(&self.broker, &|| true);
         self.broker
-            .manager.log_dirs
+            .manager
+            .log_dirs
             .iter()
             .enumerate()
             .for_each(|(at, handle)| handle.flusher.step(|wanted| flush::carry_out(&self.broker.manager, at, wanted)));
@@ -313,7 +314,10 @@ impl SteppedNode {
     #[must_use]
     pub fn sample_lag(&self) -> tokio::sync::oneshot::Sender<()> {
         let (stop, stopped) = tokio::sync::oneshot::channel();
-        self.tasks.set.borrow().spawn_local(coordinator_runtime::lag::run(Arc::clone(&self.broker.coordinators), stopped));
+        self.tasks
+            .set
+            .borrow()
+            .spawn_local(coordinator_runtime::lag::run(Arc::clone(&self.broker.coordinators), stopped));
         stop
     }
 

@@ -1,29 +1,27 @@
 //! The threads of a node: what each runs, and what ends it. `node.rs` starts and joins them in order.
 
-use super::background::Background;
-use super::background::remove_due;
-use partition::flush::sync_round;
-use super::heartbeat::Heartbeat;
-use super::lifecycle::Registration;
-use node_context::stage;
-use super::on_demand::OnDemand;
-use super::pending_listeners::PendingListeners;
 use super::Node;
 use super::StartError;
-use partition::cleaner;
-use partition::flush;
+use super::background::Background;
+use super::background::remove_due;
+use super::heartbeat::Heartbeat;
+use super::lifecycle::Registration;
+use super::on_demand::OnDemand;
+use super::pending_listeners::PendingListeners;
 use super::priority;
-use apis::api::service::NodeService;
 use apis::Broker;
+use apis::api::service::NodeService;
 use coordinator_runtime::coordinators::Hosted;
-use replica_fetcher::Replicas;
-use replica_fetcher::Syncs;
-use coordinator_runtime::coordinators;
 use coordinator_runtime::lag;
-use remote_log_runtime as tiers;
 use group_coordinator::Groups;
 use network::{ConnectionLoop, Shutdown, ShutdownTrigger};
+use node_context::stage;
+use partition::cleaner;
+use partition::flush;
+use partition::flush::sync_round;
 use partition_log::SyncTicket;
+use remote_log_runtime as tiers;
+use replica_fetcher::Syncs;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -117,7 +115,9 @@ impl Node {
         for at in 0..self.broker.manager.log_dirs.len() {
             self.committers.push(self.spawn_vital(format!("committer-{at}"), move |broker| {
                 let handle = &broker.manager.log_dirs[at];
-                let sync = |tickets: &[SyncTicket]| sync_round(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets);
+                let sync = |tickets: &[SyncTicket]| {
+                    sync_round(handle, &broker.context.metrics, broker.context.clock.as_ref(), tickets)
+                };
                 handle.committer.run(&sync, &|error| handle.set_offline(error));
             })?);
             self.flushers.push(self.spawn_vital(format!("flusher-{at}"), move |broker| {
@@ -166,7 +166,9 @@ impl Node {
         let (bootstrap, security) = self.for_own_clients()?;
         let (broker, cluster) = (Arc::clone(&self.broker), tiers::OwnCluster { bootstrap, security, peers: None });
         let copying = Arc::clone(&tiers);
-        self.start_tier_thread("tier-copies", async move || tiers::run(Arc::clone(&broker.manager), copying, cluster).await)?;
+        self.start_tier_thread("tier-copies", async move || {
+            tiers::run(Arc::clone(&broker.manager), copying, cluster).await
+        })?;
         self.start_tier_thread("tier-reads", async move || {
             tiers.serve_reads();
             std::future::pending().await
@@ -186,10 +188,13 @@ impl Node {
             priority::give_way();
             match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime.block_on(lag::run(Arc::clone(&broker.coordinators), ended)),
-                Err(error) => broker.context.halt.set(format!("the sampler of the lag of groups cannot be started: {error}")),
+                Err(error) => {
+                    broker.context.halt.set(format!("the sampler of the lag of groups cannot be started: {error}"))
+                }
             }
         };
-        let has_groups = |broker: &Broker| broker.context.quorum.borrowed_image().topics().by_name(Groups::TOPIC).is_some();
+        let has_groups =
+            |broker: &Broker| broker.context.quorum.borrowed_image().topics().by_name(Groups::TOPIC).is_some();
         self.lag = Some((end, Arc::new(OnDemand::new("lag".into(), has_groups, body))));
     }
 
@@ -279,7 +284,8 @@ impl Node {
     /// A cleaner for each log dir, so that no disk waits for another.
     fn prepare_cleaner(&mut self, at: usize) {
         let (broker, stop) = (Arc::clone(&self.broker), Arc::clone(&self.stop));
-        let backoff = Duration::from_millis(u64::try_from(broker.context.config.number("log.cleaner.backoff.ms")).unwrap_or(0));
+        let backoff =
+            Duration::from_millis(u64::try_from(broker.context.config.number("log.cleaner.backoff.ms")).unwrap_or(0));
         let mut is_new = true;
         let body = self.each_tick(move |_| {
             if std::mem::take(&mut is_new) {
@@ -330,13 +336,16 @@ impl Node {
 
     pub(super) fn start_cold_readers(&mut self) -> std::io::Result<()> {
         for at in 0..COLD_READERS {
-            self.cold_readers.push(self.spawn_vital(format!("cold-reads-{at}"), |broker| broker.manager.cold_reads.run())?);
+            self.cold_readers
+                .push(self.spawn_vital(format!("cold-reads-{at}"), |broker| broker.manager.cold_reads.run())?);
         }
         Ok(())
     }
 
     pub(super) fn start_coordinators(&mut self) -> std::io::Result<()> {
-        let body = |broker: &Arc<Broker>| broker.coordinators.driver.run(broker.context.clock.as_ref(), || broker.coordinators.drive());
+        let body = |broker: &Arc<Broker>| {
+            broker.coordinators.driver.run(broker.context.clock.as_ref(), || broker.coordinators.drive())
+        };
         self.coordinators = Some(self.spawn_vital("coordinators".into(), body)?);
         Ok(())
     }

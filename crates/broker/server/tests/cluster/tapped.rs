@@ -6,7 +6,7 @@ use parking_lot::Mutex;
 use protocol::ApiKey;
 use std::collections::BTreeSet;
 use std::sync::Arc;
-use thalweg_server::{Environment, Lanes};
+use thalweg_server::{Environment, PeerConnections};
 use tokio::sync::mpsc;
 
 /// A lane that remembers whom it has asked, and can lose the answers to its fetches.
@@ -40,7 +40,7 @@ pub(crate) fn run_tapped(cluster: &mut Cluster, node: i32) -> Arc<Tapped> {
         Arc::new(Tapped { sockets, asked: Mutex::default(), lost: Arc::clone(&lost), trap: Arc::clone(&trap) })
     };
     let quorum = lane();
-    let lanes = Lanes {
+    let lanes = PeerConnections {
         quorum: Arc::clone(&quorum) as _,
         heartbeats: lane(),
         controller: lane(),

@@ -20,7 +20,7 @@ use record::{BatchBuilder, BatchOptions, Batches, NewRecord};
 use std::path::Path;
 use std::sync::atomic::{AtomicI64, Ordering};
 use std::sync::{Arc, Mutex};
-use thalweg_server::{Environment, Lanes, SteppedNode};
+use thalweg_server::{Environment, PeerConnections, SteppedNode};
 use types::{LeaderEpoch, Offset, Timestamp};
 
 const LEADER: i32 = 2;
@@ -166,7 +166,7 @@ fn start(disk: &FaultyMemDisk, leader: &Arc<impl Peers + 'static>, clock: &Arc<M
     ] {
         properties.set(name, value);
     }
-    let lanes = Lanes::shared(&(Arc::clone(leader) as Arc<dyn Peers>));
+    let lanes = PeerConnections::shared(&(Arc::clone(leader) as Arc<dyn Peers>));
     let environment = Environment { lanes: Some(lanes), ..environment(Arc::new(disk.clone()), clock) };
     let config = NodeConfig::from_properties(&properties).expect("a sound configuration").config;
     SteppedNode::start(config, &environment).expect("the node starts")

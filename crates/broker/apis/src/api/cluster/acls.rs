@@ -2,10 +2,10 @@
 //! MirrorMaker goes on after this answer, and takes a closed connection for a fault.
 
 use crate::api::ask_controller;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Acl, Filter, Pattern, ResourceType};
 use network::Reply;
+use node_context::NodeContext;
 use protocol::messages::create_acls_request::CreateAclsRequest;
 use protocol::messages::create_acls_response::{AclCreationResult, CreateAclsResponse};
 use protocol::messages::delete_acls_request::DeleteAclsRequest;
@@ -25,7 +25,7 @@ const UNKNOWN: i8 = 0;
 /// As Kafka, these requests have no timeout of their own.
 const TIMEOUT_MS: i32 = 30_000;
 
-pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeAclsRequest<'_>) -> Reply {
+pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &DescribeAclsRequest<'_>) -> Reply {
     let r = request;
     let codes = [r.resource_type_filter, r.pattern_type_filter, r.operation, r.permission_type];
     if codes.contains(&UNKNOWN) {
@@ -43,15 +43,15 @@ pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeAclsR
     let Some(filter) = Filter::from_codes(codes, texts) else { return closed(caller) };
     caller.now(&DescribeAclsResponse {
         error_message: None,
-        resources: selected(broker, &filter),
+        resources: selected(context, &filter),
         ..DescribeAclsResponse::default()
     })
 }
 
 /// The ACLs that a filter selects, those of one resource together.
-fn selected(broker: &Broker, filter: &Filter) -> Vec<DescribeAclsResource<'static>> {
+fn selected(context: &NodeContext, filter: &Filter) -> Vec<DescribeAclsResource<'static>> {
     let mut resources: BTreeMap<(ResourceType, Box<str>, Pattern), Vec<AclDescription<'static>>> = BTreeMap::new();
-    for r in broker.context.image().acls() {
+    for r in context.image().acls() {
         let codes = [r.resource_type, r.pattern_type, r.operation, r.permission_type];
         let acl = Acl::from_codes(codes, &r.resource_name, &r.principal, &r.host);
         let Some(acl) = acl.filter(|acl| filter.has(acl)) else { continue };
@@ -73,13 +73,13 @@ fn selected(broker: &Broker, filter: &Filter) -> Vec<DescribeAclsResource<'stati
     told.collect()
 }
 
-pub(crate) fn create(broker: &Arc<Broker>, caller: &Caller, request: CreateAclsRequest<'_>) -> Reply {
+pub(crate) fn create(context: &Arc<NodeContext>, caller: &Caller, request: CreateAclsRequest<'_>) -> Reply {
     let mut acls = request.creations.iter();
     if acls.any(|a| [a.resource_type, a.resource_pattern_type, a.operation, a.permission_type].contains(&UNKNOWN)) {
         return closed(caller);
     }
     if caller.is_judged() {
-        return ask_controller(broker, caller, TIMEOUT_MS, request.into_owned());
+        return ask_controller(context, caller, TIMEOUT_MS, request.into_owned());
     }
     let refused = AclCreationResult {
         error_code: CODE,
@@ -89,7 +89,7 @@ pub(crate) fn create(broker: &Arc<Broker>, caller: &Caller, request: CreateAclsR
     caller.now(&CreateAclsResponse { results: vec![refused; request.creations.len()], ..CreateAclsResponse::default() })
 }
 
-pub(crate) fn delete(broker: &Arc<Broker>, caller: &Caller, request: DeleteAclsRequest<'_>) -> Reply {
+pub(crate) fn delete(context: &Arc<NodeContext>, caller: &Caller, request: DeleteAclsRequest<'_>) -> Reply {
     let mut filters = request.filters.iter();
     if filters
         .any(|f| [f.resource_type_filter, f.pattern_type_filter, f.operation, f.permission_type].contains(&UNKNOWN))
@@ -97,7 +97,7 @@ pub(crate) fn delete(broker: &Arc<Broker>, caller: &Caller, request: DeleteAclsR
         return closed(caller);
     }
     if caller.is_judged() {
-        return ask_controller(broker, caller, TIMEOUT_MS, request.into_owned());
+        return ask_controller(context, caller, TIMEOUT_MS, request.into_owned());
     }
     let refused = DeleteAclsFilterResult {
         error_code: CODE,

@@ -1,10 +1,10 @@
 //! AlterReplicaLogDirs (KIP-113): moves replicas between the log dirs of this node. The answer says that a move was
 //! begun; DescribeLogDirs tells how far it is.
 
-use crate::Broker;
-use partition::has_short_name;
 use crate::request::caller::Caller;
 use network::Reply;
+use partition::ReplicaManager;
+use partition::has_short_name;
 use protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 use protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,
@@ -13,13 +13,13 @@ use std::borrow::Cow;
 use std::collections::BTreeMap;
 use types::{ErrorCode, Refusal, TopicPartition};
 
-pub fn handle(broker: &Broker, caller: &Caller, request: &AlterReplicaLogDirsRequest<'_>) -> Reply {
+pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &AlterReplicaLogDirsRequest<'_>) -> Reply {
     // A topic may be named with several dirs, and is answered once.
     let mut results: BTreeMap<&str, Vec<AlterReplicaLogDirPartitionResult>> = BTreeMap::new();
     for dir in &request.dirs {
         for topic in &dir.topics {
             let partitions = topic.partitions.iter().map(|index| {
-                let begun = begin(broker, &dir.path, &topic.name, *index).inspect_err(|refusal| {
+                let begun = begin(manager, &dir.path, &topic.name, *index).inspect_err(|refusal| {
                     tracing::info!(topic = %telemetry::shown(&topic.name), index, %refusal, "a replica is not moved");
                 });
                 AlterReplicaLogDirPartitionResult {
@@ -39,34 +39,34 @@ pub fn handle(broker: &Broker, caller: &Caller, request: &AlterReplicaLogDirsReq
     caller.now(&AlterReplicaLogDirsResponse { results: results.collect(), ..AlterReplicaLogDirsResponse::default() })
 }
 
-fn begin(broker: &Broker, path: &str, topic: &str, index: i32) -> Result<(), Refusal> {
+fn begin(manager: &ReplicaManager, path: &str, topic: &str, index: i32) -> Result<(), Refusal> {
     let tp = TopicPartition::new(topic, index);
     if !has_short_name(&tp) {
         let why = "the topic's name is too long: the folder of its copy would have more than 255 bytes";
         return Err(Refusal::new(ErrorCode::InvalidTopicException, why));
     }
-    let to = broker.manager.partitions.dir_at(path).ok_or_else(|| {
+    let to = manager.partitions.dir_at(path).ok_or_else(|| {
         let why = format!("{} is not one of log.dirs", telemetry::shown(path));
         Refusal::new(ErrorCode::LogDirNotFound, why)
     })?;
-    if broker.manager.log_dirs[to].is_offline() {
+    if manager.log_dirs[to].is_offline() {
         return Err(Refusal::new(ErrorCode::KafkaStorageError, format!("{path} is offline")));
     }
-    let partition = broker.manager.partition_by_name(topic, index).inspect_err(|refusal| {
+    let partition = manager.partition_by_name(topic, index).inspect_err(|refusal| {
         // `kafka-reassign-partitions` names the log dir of a replica before this node has it.
         if refusal.code == ErrorCode::NotLeaderOrFollower {
-            broker.manager.partitions.prefer(tp.clone(), to);
+            manager.partitions.prefer(tp.clone(), to);
         }
     })?;
-    if broker.manager.log_dirs[partition.dir()].is_offline() {
+    if manager.log_dirs[partition.dir()].is_offline() {
         return Err(Refusal::new(ErrorCode::KafkaStorageError, "the replica is in a log dir that is offline"));
     }
     if partition.is_tiered() {
         let why = "replicas of topics with tiered storage cannot be moved between log dirs";
         return Err(Refusal::new(ErrorCode::InvalidRequest, why));
     }
-    let id = broker.context.image().topics().by_name(topic).map(metadata::TopicImage::id);
+    let id = manager.context.image().topics().by_name(topic).map(metadata::TopicImage::id);
     let id = id.ok_or_else(|| Refusal::new(ErrorCode::UnknownTopicOrPartition, "the topic was deleted"))?;
-    broker.manager.partitions.want_move((id, index), &partition, to);
+    manager.partitions.want_move((id, index), &partition, to);
     Ok(())
 }

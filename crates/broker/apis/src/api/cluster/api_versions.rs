@@ -2,13 +2,13 @@
 //! finalized.
 
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
-use crate::Broker;
 use crate::request::answer::ReplyTo;
 use crate::request::caller::Caller;
 use crate::request::caller::Principal;
 use crate::request::session::Session;
 use authorizer::{Operation, Resource};
 use network::{ClientSoftware, ConnContext, Reply};
+use node_context::NodeContext;
 use protocol::ApiKey;
 use protocol::extension::IDENTITY;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
@@ -19,8 +19,8 @@ use protocol::wire::{Refusing, UnknownTags};
 use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
-pub fn handle(
-    broker: &Broker,
+pub(crate) fn handle(
+    context: &NodeContext,
     caller: &Caller,
     cx: &mut ConnContext<Session>,
     request: &ApiVersionsRequest<'_>,
@@ -42,7 +42,7 @@ pub fn handle(
             let why = "a client names both the cluster and the node that it means, or neither";
             return caller.refuse(request, &Refusal::new(ErrorCode::InvalidRequest, why));
         }
-        (_, Some(cluster), node) if **cluster == *broker.context.cluster_id && node == broker.context.node_id.0 => {}
+        (_, Some(cluster), node) if **cluster == *context.cluster_id && node == context.node_id.0 => {}
         _ => {
             let why = "this is not the node that the client means";
             return caller.refuse(request, &Refusal::new(ErrorCode::RebootstrapRequired, why));
@@ -50,7 +50,7 @@ pub fn handle(
     }
     match request.unknown_tags.get(IDENTITY).map(|wanted| identity(caller, &mut cx.session, wanted)).transpose() {
         Ok(tags) => {
-            caller.now(&ApiVersionsResponse { unknown_tags: tags.unwrap_or_default(), ..response(broker, caller) })
+            caller.now(&ApiVersionsResponse { unknown_tags: tags.unwrap_or_default(), ..response(context, caller) })
         }
         Err(refusal) => caller.refuse(request, &refusal),
     }
@@ -95,9 +95,9 @@ fn is_software_name(text: &str) -> bool {
     edge(text.chars().next()) && edge(text.chars().next_back()) && text.chars().all(inner)
 }
 
-fn response(broker: &Broker, caller: &Caller) -> ApiVersionsResponse<'static> {
+fn response(context: &NodeContext, caller: &Caller) -> ApiVersionsResponse<'static> {
     let served = ApiKey::ALL.iter().filter(|key| crate::api::is_served_on(**key, caller.is_on_controller_listener()));
-    let image = broker.context.image();
+    let image = context.image();
     // librdkafka logs a line whenever it finds these APIs. Kafka advertises them only with a metrics plugin (KIP-714).
     let has_subscription = image.config_resources(CLIENT_METRICS).next().is_some();
     let is_telemetry = |key: &ApiKey| matches!(key, ApiKey::GetTelemetrySubscriptions | ApiKey::PushTelemetry);
@@ -111,7 +111,7 @@ fn response(broker: &Broker, caller: &Caller) -> ApiVersionsResponse<'static> {
     // (KIP-584).
     let supported = metadata::SUPPORTED_FEATURES.iter().filter(|feature| caller.version() >= 4 || feature.min > 0);
     // The level of kraft.version lives in control records, and level 0 is not shown (KIP-853).
-    let kraft_version = Some((metadata::KRAFT_VERSION, broker.context.quorum.kraft_version())).filter(|(_, level)| *level > 0);
+    let kraft_version = Some((metadata::KRAFT_VERSION, context.quorum.kraft_version())).filter(|(_, level)| *level > 0);
     ApiVersionsResponse {
         api_keys: api_keys.collect(),
         supported_features: supported

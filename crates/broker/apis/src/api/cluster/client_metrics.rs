@@ -55,7 +55,7 @@ fn random_id(broker: &Broker) -> Uuid {
     Uuid::random(&mut broker.context.secrets.lock())
 }
 
-pub fn push(
+pub(crate) fn push(
     broker: &Broker,
     caller: &Caller,
     software: &ClientSoftware,

@@ -1,10 +1,10 @@
 //! DescribeClientQuotas and AlterClientQuotas (KIP-546).
 
 use crate::api::ask_controller;
-use crate::Broker;
 use crate::request::caller::Caller;
 use metadata::QuotaEntity;
 use network::Reply;
+use node_context::NodeContext;
 use protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
 use protocol::messages::describe_client_quotas_request::{ComponentData, DescribeClientQuotasRequest};
 use protocol::messages::describe_client_quotas_response::{
@@ -29,11 +29,11 @@ mod matches {
 /// The wanted name of an entity: `Some(None)` is the default's, `None` is any.
 type Wanted<'a> = Option<Option<&'a str>>;
 
-pub(crate) fn alter(broker: &Arc<Broker>, caller: &Caller, request: AlterClientQuotasRequest<'_>) -> Reply {
-    ask_controller(broker, caller, TIMEOUT_MS, request.into_owned())
+pub(crate) fn alter(context: &Arc<NodeContext>, caller: &Caller, request: AlterClientQuotasRequest<'_>) -> Reply {
+    ask_controller(context, caller, TIMEOUT_MS, request.into_owned())
 }
 
-pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeClientQuotasRequest<'_>) -> Reply {
+pub(crate) fn describe(context: &NodeContext, caller: &Caller, request: &DescribeClientQuotasRequest<'_>) -> Reply {
     let wanted = match wanted(&request.components) {
         Ok(wanted) => wanted,
         Err(refusal) => {
@@ -49,7 +49,7 @@ pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeClien
         let own = entity.iter().find(|(own, _)| own == kind.name()).map(|(_, name)| name.as_deref());
         own.is_some_and(|own| name.is_none_or(|name| name == own))
     };
-    let image = broker.context.image();
+    let image = context.image();
     let selected = image.quota_entities().filter(|entity| {
         wanted.iter().all(|part| has(entity, part)) && (!request.strict || entity.len() == wanted.len())
     });

@@ -1,9 +1,9 @@
 //! DescribeCluster (KIP-700, KIP-919, KIP-1073): the cluster's id, its brokers as this listener sees them, or its
 //! controllers.
 
-use crate::Broker;
 use crate::request::caller::Caller;
 use network::Reply;
+use node_context::NodeContext;
 use protocol::messages::describe_cluster_request::DescribeClusterRequest;
 use protocol::messages::describe_cluster_response::{DescribeClusterBroker, DescribeClusterResponse};
 use std::borrow::Cow;
@@ -12,7 +12,7 @@ use types::{ErrorCode, Refusal};
 const BROKERS: i8 = 1;
 const CONTROLLERS: i8 = 2;
 
-pub fn handle(broker: &Broker, caller: &Caller, request: &DescribeClusterRequest) -> Reply {
+pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeClusterRequest) -> Reply {
     let wanted = if caller.is_on_controller_listener() { CONTROLLERS } else { BROKERS };
     if request.endpoint_type != wanted {
         let (code, why) = match request.endpoint_type {
@@ -25,16 +25,16 @@ pub fn handle(broker: &Broker, caller: &Caller, request: &DescribeClusterRequest
         };
         return caller.refuse(request, &Refusal::new(code, why));
     }
-    let image = broker.context.image();
+    let image = context.image();
     let brokers = if wanted == BROKERS {
-        broker.context.endpoints(&image, caller.listener(), request.include_fenced_brokers)
+        context.endpoints(&image, caller.listener(), request.include_fenced_brokers)
     } else {
-        broker.context.controller_endpoints()
+        context.controller_endpoints()
     };
-    let controller_id = if wanted == BROKERS { broker.context.any_alive_broker(&image) } else { broker.context.leader_of_quorum() };
+    let controller_id = if wanted == BROKERS { context.any_alive_broker(&image) } else { context.leader_of_quorum() };
     caller.now(&DescribeClusterResponse {
         endpoint_type: wanted,
-        cluster_id: Cow::Owned(broker.context.cluster_id.clone()),
+        cluster_id: Cow::Owned(context.cluster_id.clone()),
         controller_id: controller_id.0,
         cluster_authorized_operations: if request.include_cluster_authorized_operations {
             caller.cluster_operations()

@@ -1,9 +1,9 @@
 //! DescribeLogDirs (KIP-113, KIP-827): what each log dir holds and has room for.
 
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
+use partition::ReplicaManager;
 use protocol::extension::UNCLEANABLE;
 use protocol::messages::describe_log_dirs_request::DescribeLogDirsRequest;
 use protocol::messages::describe_log_dirs_response::{
@@ -14,7 +14,7 @@ use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 use types::ErrorCode;
 
-pub fn handle(broker: &Broker, caller: &Caller, request: &DescribeLogDirsRequest<'_>) -> Reply {
+pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &DescribeLogDirsRequest<'_>) -> Reply {
     if let Err(refusal) = caller.check(Operation::Describe, Resource::CLUSTER) {
         // As in Kafka, older versions have no place for the error: their callers see no log dir.
         return caller.refuse(request, &refusal);
@@ -23,15 +23,15 @@ pub fn handle(broker: &Broker, caller: &Caller, request: &DescribeLogDirsRequest
         .topics
         .as_ref()
         .map(|topics| topics.iter().flat_map(|t| t.partitions.iter().map(|index| (&*t.topic, *index))).collect());
-    let cordoned = broker.manager.cordoned_dirs();
-    let results = broker.manager.log_dirs.iter().enumerate().map(|(at, dir)| {
+    let cordoned = manager.cordoned_dirs();
+    let results = manager.log_dirs.iter().enumerate().map(|(at, dir)| {
         let log_dir = Cow::Owned(dir.dir.path().display().to_string());
         if dir.is_offline() {
             let error_code = ErrorCode::KafkaStorageError.code();
             return DescribeLogDirsResult { error_code, log_dir, ..DescribeLogDirsResult::default() };
         }
         let mut topics: BTreeMap<String, Vec<DescribeLogDirsPartition>> = BTreeMap::new();
-        for partition in broker.manager.partitions.in_dir(at) {
+        for partition in manager.partitions.in_dir(at) {
             let index = partition.tp.partition.0;
             if wanted.as_ref().is_some_and(|wanted| !wanted.contains(&(&*partition.tp.topic, index))) {
                 continue;
@@ -47,7 +47,7 @@ pub fn handle(broker: &Broker, caller: &Caller, request: &DescribeLogDirsRequest
                 },
             });
         }
-        for future in broker.manager.partitions.futures_in(at) {
+        for future in manager.partitions.futures_in(at) {
             let index = future.tp.partition.0;
             if wanted.as_ref().is_some_and(|wanted| !wanted.contains(&(&*future.tp.topic, index))) {
                 continue;

@@ -1,8 +1,8 @@
 //! DescribeQuorum (KIP-595, KIP-836, KIP-853): the metadata quorum's leader, voters and how far each has got.
 
-use crate::Broker;
 use crate::request::caller::Caller;
 use network::Reply;
+use node_context::NodeContext;
 use protocol::messages::describe_quorum_request::DescribeQuorumRequest;
 use protocol::messages::describe_quorum_response::{
     DescribeQuorumResponse, Listener, Node, PartitionData, ReplicaState, TopicData,
@@ -21,23 +21,24 @@ const DIRECTORIES_SINCE: i16 = 2;
 const TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Only the leader knows how far the others have got.
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: DescribeQuorumRequest<'_>) -> Reply {
+pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: DescribeQuorumRequest<'_>) -> Reply {
     if !asks_for_the_quorum(&request) {
         return caller.now(&unknown(&request));
     }
-    let status = broker.context.quorum.status();
-    if status.leader == broker.context.node_id {
-        return caller.now(&describe(broker, caller, &request, &status));
+    let status = context.quorum.status();
+    if status.leader == context.node_id {
+        return caller.now(&describe(context, caller, &request, &status));
     }
-    let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
+    let (context, caller, request) = (Arc::clone(context), caller.clone(), request.into_owned());
     Reply::Later(Box::pin(async move {
-        let answer = crate::api::forwarding::ask_elsewhere(&broker.context, &caller, caller.version(), &request, TIMEOUT).await;
+        let answer =
+            crate::api::forwarding::ask_elsewhere(&context, &caller, caller.version(), &request, TIMEOUT).await;
         caller.later(&answer.unwrap_or_else(|refusal| request.refused(caller.version(), &refusal)))
     }))
 }
 
 fn describe(
-    broker: &Broker,
+    context: &NodeContext,
     caller: &Caller,
     request: &DescribeQuorumRequest<'_>,
     status: &Status,
@@ -68,7 +69,7 @@ fn describe(
             .collect(),
         ..TopicData::default()
     });
-    let endpoints = if caller.version() >= DIRECTORIES_SINCE { broker.context.controller_endpoints() } else { Vec::new() };
+    let endpoints = if caller.version() >= DIRECTORIES_SINCE { context.controller_endpoints() } else { Vec::new() };
     let nodes = endpoints.into_iter().map(|endpoint| Node {
         node_id: endpoint.node.0,
         listeners: vec![Listener {

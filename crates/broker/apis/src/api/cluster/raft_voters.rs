@@ -1,8 +1,8 @@
 //! AddRaftVoter, RemoveRaftVoter and UpdateRaftVoter (KIP-853): who votes in the metadata quorum.
 
-use crate::Broker;
 use crate::request::caller::Caller;
 use network::Reply;
+use node_context::NodeContext;
 use protocol::messages::add_raft_voter_request::AddRaftVoterRequest;
 use protocol::messages::remove_raft_voter_request::RemoveRaftVoterRequest;
 use protocol::messages::update_raft_voter_request::UpdateRaftVoterRequest;
@@ -16,23 +16,23 @@ use types::Refusal;
 /// How long the quorum's leader may take beyond what the request allows: it has to answer that the time is over.
 const TIMEOUT: Duration = Duration::from_secs(35);
 
-pub fn add(broker: &Arc<Broker>, caller: &Caller, request: AddRaftVoterRequest<'_>) -> Reply {
-    change(broker, caller, request.into_owned(), async |broker, request| broker.context.quorum.add_voter(request).await)
+pub(crate) fn add(context: &Arc<NodeContext>, caller: &Caller, request: AddRaftVoterRequest<'_>) -> Reply {
+    change(context, caller, request.into_owned(), async |context, request| context.quorum.add_voter(request).await)
 }
 
-pub fn remove(broker: &Arc<Broker>, caller: &Caller, request: RemoveRaftVoterRequest<'_>) -> Reply {
-    change(broker, caller, request.into_owned(), async |broker, request| broker.context.quorum.remove_voter(request).await)
+pub(crate) fn remove(context: &Arc<NodeContext>, caller: &Caller, request: RemoveRaftVoterRequest<'_>) -> Reply {
+    change(context, caller, request.into_owned(), async |context, request| context.quorum.remove_voter(request).await)
 }
 
 /// Voters say this of themselves, and find the leader without help. The answer names it.
-pub(crate) fn update(broker: &Arc<Broker>, caller: &Caller, request: UpdateRaftVoterRequest<'_>) -> Reply {
-    let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
+pub(crate) fn update(context: &Arc<NodeContext>, caller: &Caller, request: UpdateRaftVoterRequest<'_>) -> Reply {
+    let (context, caller, request) = (Arc::clone(context), caller.clone(), request.into_owned());
     Reply::Later(Box::pin(async move {
-        let mut answer = match broker.context.quorum.update_voter(&request).await {
+        let mut answer = match context.quorum.update_voter(&request).await {
             Ok(()) => Default::default(),
             Err(refusal) => request.refused(caller.version(), &refusal),
         };
-        let status = broker.context.quorum.status();
+        let status = context.quorum.status();
         let (host, port) = status.leader_address.map(|at| (at.host, i32::from(at.port))).unwrap_or_default();
         answer.current_leader = CurrentLeader {
             leader_id: status.leader.0,
@@ -47,21 +47,21 @@ pub(crate) fn update(broker: &Arc<Broker>, caller: &Caller, request: UpdateRaftV
 
 /// Lets the quorum's leader decide, in this process or another one.
 fn change<R>(
-    broker: &Arc<Broker>,
+    context: &Arc<NodeContext>,
     caller: &Caller,
     request: R,
-    decide: impl AsyncFnOnce(&Broker, &R) -> Result<(), Refusal> + 'static,
+    decide: impl AsyncFnOnce(&NodeContext, &R) -> Result<(), Refusal> + 'static,
 ) -> Reply
 where
     R: Request + Encode + 'static,
     R::Response<'static>: Response + Default,
 {
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let (context, caller) = (Arc::clone(context), caller.clone());
     Reply::Later(Box::pin(async move {
-        let answer = if broker.context.quorum.is_active() || caller.is_on_controller_listener() {
-            decide(&broker, &request).await.map(|()| R::Response::default())
+        let answer = if context.quorum.is_active() || caller.is_on_controller_listener() {
+            decide(&context, &request).await.map(|()| R::Response::default())
         } else {
-            crate::api::forwarding::ask_elsewhere(&broker.context, &caller, caller.version(), &request, TIMEOUT).await
+            crate::api::forwarding::ask_elsewhere(&context, &caller, caller.version(), &request, TIMEOUT).await
         };
         caller.later(&answer.unwrap_or_else(|refusal| request.refused(caller.version(), &refusal)))
     }))

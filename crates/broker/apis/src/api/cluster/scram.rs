@@ -1,9 +1,9 @@
 //! DescribeUserScramCredentials and AlterUserScramCredentials (KIP-554). Keys are shown to no one.
 
-use crate::Broker;
 use crate::request::caller::Caller;
 use metadata::MetadataImage;
 use network::Reply;
+use node_context::NodeContext;
 use protocol::messages::alter_user_scram_credentials_request::AlterUserScramCredentialsRequest;
 use protocol::messages::describe_user_scram_credentials_request::DescribeUserScramCredentialsRequest;
 use protocol::messages::describe_user_scram_credentials_response::{
@@ -17,12 +17,20 @@ use types::ErrorCode;
 /// The request has no time-out of its own; this is Kafka's default for admin requests.
 const TIMEOUT_MS: i32 = 60_000;
 
-pub(crate) fn alter(broker: &Arc<Broker>, caller: &Caller, request: AlterUserScramCredentialsRequest<'_>) -> Reply {
-    crate::api::ask_controller(broker, caller, TIMEOUT_MS, request.into_owned())
+pub(crate) fn alter(
+    context: &Arc<NodeContext>,
+    caller: &Caller,
+    request: AlterUserScramCredentialsRequest<'_>,
+) -> Reply {
+    crate::api::ask_controller(context, caller, TIMEOUT_MS, request.into_owned())
 }
 
-pub(crate) fn describe(broker: &Broker, caller: &Caller, request: &DescribeUserScramCredentialsRequest<'_>) -> Reply {
-    let image = broker.context.image();
+pub(crate) fn describe(
+    context: &NodeContext,
+    caller: &Caller,
+    request: &DescribeUserScramCredentialsRequest<'_>,
+) -> Reply {
+    let image = context.image();
     // How often each user is asked for.
     let mut asked: BTreeMap<String, usize> = BTreeMap::new();
     match request.users.as_deref().unwrap_or_default() {

@@ -64,12 +64,12 @@ pub(crate) fn create(broker: &Arc<Broker>, caller: &Caller, request: CreateDeleg
             ..CreateDelegationTokenResponse::default()
         });
     }
-    crate::api::ask_controller(broker, caller, TIMEOUT_MS, request.into_owned())
+    crate::api::ask_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned())
 }
 
 pub(crate) fn renew(broker: &Arc<Broker>, caller: &Caller, request: RenewDelegationTokenRequest<'_>) -> Reply {
     match check_proof(caller) {
-        Ok(()) => crate::api::ask_controller(broker, caller, TIMEOUT_MS, request.into_owned()),
+        Ok(()) => crate::api::ask_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned()),
         Err(refusal) => caller.now(&RenewDelegationTokenResponse {
             error_code: refusal.code.code(),
             expiry_timestamp_ms: NO_TIME,
@@ -80,7 +80,7 @@ pub(crate) fn renew(broker: &Arc<Broker>, caller: &Caller, request: RenewDelegat
 
 pub(crate) fn expire(broker: &Arc<Broker>, caller: &Caller, request: ExpireDelegationTokenRequest<'_>) -> Reply {
     match check_proof(caller) {
-        Ok(()) => crate::api::ask_controller(broker, caller, TIMEOUT_MS, request.into_owned()),
+        Ok(()) => crate::api::ask_controller(&broker.context, caller, TIMEOUT_MS, request.into_owned()),
         Err(refusal) => caller.now(&ExpireDelegationTokenResponse {
             error_code: refusal.code.code(),
             expiry_timestamp_ms: NO_TIME,

@@ -1,12 +1,12 @@
 //! AlterConfigs and IncrementalAlterConfigs (KIP-339): configs of topics and brokers, which the controller decides on,
 //! and levels of the log.
 
-use super::describe_configs::resource;
 use super::connections;
+use super::describe_configs::resource;
 use super::loggers;
 use super::with_rights;
-use crate::api::ask_controller_for_rest;
 use crate::Broker;
+use crate::api::ask_controller_for_rest;
 use crate::request::caller::Caller;
 use crate::request::changes;
 use authorizer::{Operation, Resource};
@@ -41,7 +41,7 @@ pub(crate) fn handle_legacy(broker: &Arc<Broker>, caller: &Caller, request: Alte
         is_allowed
     });
     let is_left = denied.is_empty() || !request.resources.is_empty();
-    ask_controller_for_rest(broker, caller, TIMEOUT_MS, (request, is_left), |_, response| {
+    ask_controller_for_rest(&broker.context, caller, TIMEOUT_MS, (request, is_left), |_, response| {
         response.responses.extend(denied);
     })
 }
@@ -85,7 +85,7 @@ pub(crate) fn handle_incremental(
     let validate_only = request.validate_only;
     answers.extend(loggers.iter().map(|asked| alter_loggers(broker, caller, asked, validate_only)));
     let is_left = answers.is_empty() || !request.resources.is_empty();
-    ask_controller_for_rest(broker, caller, TIMEOUT_MS, (request, is_left), |_, response| {
+    ask_controller_for_rest(&broker.context, caller, TIMEOUT_MS, (request, is_left), |_, response| {
         response.responses.extend(answers);
     })
 }

@@ -2,9 +2,9 @@
 //! the files that they name are this broker's. So are the log dirs that `cordoned.log.dirs` names.
 
 use super::describe_configs::resource;
+use crate::Broker;
 use crate::authentication::dynamic_configs;
 use crate::authentication::is_of_connections;
-use crate::Broker;
 use config::{changed_list, words};
 use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use std::collections::BTreeMap;
@@ -69,7 +69,8 @@ pub(super) fn check_changes(broker: &Broker, asked: &AlterConfigsResource<'_>) -
 
 /// A typing error in a dir's name would cordon nothing, and look as if it had.
 fn check_cordoned(broker: &Broker, name: &str, value: &str) -> Result<(), Refusal> {
-    let is_there = |dir: &&str| *dir == ALL_DIRS || broker.context.config.log_dirs.iter().any(|known| known == Path::new(dir));
+    let is_there =
+        |dir: &&str| *dir == ALL_DIRS || broker.context.config.log_dirs.iter().any(|known| known == Path::new(dir));
     match words(value).find(|dir| !is_there(dir)) {
         Some(dir) if name == CORDONED => {
             let why = format!("{CORDONED} names {dir}, which is none of this broker's log.dirs");

@@ -2,11 +2,11 @@
 
 use super::loggers;
 use super::with_rights;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::Operation;
 use config::{ConfigEntry, ConfigSource, Synonym};
 use network::Reply;
+use node_context::NodeContext;
 use protocol::messages::describe_configs_request::{DescribeConfigsRequest, DescribeConfigsResource};
 use protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResponse, DescribeConfigsResult, DescribeConfigsSynonym,
@@ -15,7 +15,7 @@ use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
 /// Resource types of configs (`ConfigResource.Type`).
-pub mod resource {
+pub(crate) mod resource {
     pub const TOPIC: i8 = 2;
     pub(crate) const BROKER: i8 = 4;
     pub(crate) const BROKER_LOGGER: i8 = 8;
@@ -23,14 +23,14 @@ pub mod resource {
     pub(crate) const GROUP: i8 = 32;
 }
 
-pub fn handle(broker: &Broker, caller: &Caller, request: &DescribeConfigsRequest<'_>) -> Reply {
+pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &DescribeConfigsRequest<'_>) -> Reply {
     let results = request.resources.iter().map(|asked| {
         let blank = DescribeConfigsResult {
             resource_type: asked.resource_type,
             resource_name: Cow::Borrowed(&asked.resource_name),
             ..DescribeConfigsResult::default()
         };
-        match configs(broker, caller, request, asked) {
+        match configs(context, caller, request, asked) {
             Ok(configs) => DescribeConfigsResult { configs, ..blank },
             Err(refusal) => {
                 DescribeConfigsResult { error_code: refusal.code.code(), error_message: Some(refusal.message), ..blank }
@@ -41,16 +41,16 @@ pub fn handle(broker: &Broker, caller: &Caller, request: &DescribeConfigsRequest
 }
 
 fn configs(
-    broker: &Broker,
+    context: &NodeContext,
     caller: &Caller,
     request: &DescribeConfigsRequest<'_>,
     asked: &DescribeConfigsResource<'_>,
 ) -> Result<Vec<DescribeConfigsResourceResult<'static>>, Refusal> {
     caller.check(Operation::DescribeConfigs, with_rights(asked.resource_type, &asked.resource_name))?;
     if asked.resource_type == resource::BROKER_LOGGER {
-        return loggers::describe(broker.context.node_id, &asked.resource_name, |logger| is_wanted(asked, logger));
+        return loggers::describe(context.node_id, &asked.resource_name, |logger| is_wanted(asked, logger));
     }
-    let entries = entries(broker, asked)?.into_iter().filter(|entry| is_wanted(asked, &entry.name));
+    let entries = entries(context, asked)?.into_iter().filter(|entry| is_wanted(asked, &entry.name));
     Ok(entries.map(|entry| describe(request, entry)).collect())
 }
 
@@ -62,8 +62,8 @@ fn is_wanted(asked: &DescribeConfigsResource<'_>, name: &str) -> bool {
     }
 }
 
-fn entries(broker: &Broker, asked: &DescribeConfigsResource<'_>) -> Result<Vec<ConfigEntry>, Refusal> {
-    let image = broker.context.image();
+fn entries(context: &NodeContext, asked: &DescribeConfigsResource<'_>) -> Result<Vec<ConfigEntry>, Refusal> {
+    let image = context.image();
     let name = &*asked.resource_name;
     match asked.resource_type {
         resource::TOPIC => {
@@ -71,18 +71,18 @@ fn entries(broker: &Broker, asked: &DescribeConfigsResource<'_>) -> Result<Vec<C
             if image.topics().by_name(name).is_none() {
                 return Err(Refusal::new(ErrorCode::UnknownTopicOrPartition, format!("topic {name} does not exist")));
             }
-            Ok(broker.context.topic_config_entries(&image, name))
+            Ok(context.topic_config_entries(&image, name))
         }
-        resource::BROKER if name.is_empty() => Ok(broker.context.default_broker_config_entries(&image)),
+        resource::BROKER if name.is_empty() => Ok(context.default_broker_config_entries(&image)),
         resource::BROKER => match name.parse::<i32>() {
-            Ok(id) if id == broker.context.node_id.0 => Ok(broker.context.broker_config_entries(&image)),
+            Ok(id) if id == context.node_id.0 => Ok(context.broker_config_entries(&image)),
             _ => {
-                let why = format!("this is broker {}: ask broker {name} for its configs", broker.context.node_id);
+                let why = format!("this is broker {}: ask broker {name} for its configs", context.node_id);
                 Err(Refusal::new(ErrorCode::InvalidRequest, why))
             }
         },
-        resource::CLIENT_METRICS if !name.is_empty() => Ok(broker.context.client_metrics_entries(&image, name)),
-        resource::GROUP if !name.is_empty() => Ok(broker.context.group_config_entries(&image, name)),
+        resource::CLIENT_METRICS if !name.is_empty() => Ok(context.client_metrics_entries(&image, name)),
+        resource::GROUP if !name.is_empty() => Ok(context.group_config_entries(&image, name)),
         other => {
             let why = format!("resource type {other} has no configs on this node");
             Err(Refusal::new(ErrorCode::InvalidRequest, why))

@@ -1,15 +1,15 @@
 //! ListConfigResources (KIP-1142): which resources have, or may have, configs.
 
 use super::describe_configs::resource;
-use crate::Broker;
 use crate::request::caller::Caller;
 use network::Reply;
+use node_context::NodeContext;
 use protocol::messages::list_config_resources_request::ListConfigResourcesRequest;
 use protocol::messages::list_config_resources_response::{ConfigResource, ListConfigResourcesResponse};
 use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
-pub fn handle(broker: &Broker, caller: &Caller, request: &ListConfigResourcesRequest) -> Reply {
+pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &ListConfigResourcesRequest) -> Reply {
     use resource::{BROKER, BROKER_LOGGER, CLIENT_METRICS, GROUP, TOPIC};
     // Version 0 was ListClientMetricsResources and can name nothing else.
     let supported: &[i8] =
@@ -19,7 +19,7 @@ pub fn handle(broker: &Broker, caller: &Caller, request: &ListConfigResourcesReq
         let why = "this version cannot list a kind of resource that is asked for";
         return caller.refuse(request, &Refusal::new(ErrorCode::UnsupportedVersion, why));
     }
-    let image = broker.context.image();
+    let image = context.image();
     let mut config_resources = Vec::new();
     let mut add = |kind: i8, names: Vec<String>| {
         config_resources.extend(names.into_iter().map(|name| ConfigResource {
@@ -32,7 +32,7 @@ pub fn handle(broker: &Broker, caller: &Caller, request: &ListConfigResourcesReq
         let names = match kind {
             TOPIC => image.topics().names().map(str::to_owned).collect(),
             BROKER | BROKER_LOGGER => {
-                broker.context.endpoints(&image, caller.listener(), true).iter().map(|e| e.node.to_string()).collect()
+                context.endpoints(&image, caller.listener(), true).iter().map(|e| e.node.to_string()).collect()
             }
             kind => image.config_resources(kind).map(str::to_owned).collect(),
         };

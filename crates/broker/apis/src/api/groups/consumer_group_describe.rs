@@ -3,21 +3,25 @@
 use super::consumer_protocol;
 use super::describe::Asked;
 use super::describe::describe;
-use crate::Broker;
 use crate::request::caller::Caller;
+use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::extension::GROUP_JOURNAL;
 use protocol::messages::consumer_group_describe_request::ConsumerGroupDescribeRequest;
 use protocol::messages::consumer_group_describe_response::{ConsumerGroupDescribeResponse, DescribedGroup};
 use std::sync::Arc;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ConsumerGroupDescribeRequest<'_>) -> Reply {
-    if let Err(refusal) = consumer_protocol(broker) {
+pub(crate) fn handle(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    request: &ConsumerGroupDescribeRequest<'_>,
+) -> Reply {
+    if let Err(refusal) = consumer_protocol(coordinators) {
         return caller.refuse(request, &refusal);
     }
     let with_journal = request.unknown_tags.get(GROUP_JOURNAL).is_some();
     describe(
-        broker,
+        coordinators,
         caller,
         &Asked {
             ids: &request.group_ids,

@@ -3,17 +3,21 @@
 use super::ask_group;
 use super::consumer_protocol;
 use super::mismatch;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::consumer_group_heartbeat_request::ConsumerGroupHeartbeatRequest;
 use protocol::messages::consumer_group_heartbeat_response::ConsumerGroupHeartbeatResponse;
 use protocol::wire::Refusing;
 use types::Refusal;
 
-pub fn handle(broker: &Broker, caller: &Caller, request: &ConsumerGroupHeartbeatRequest<'_>) -> Reply {
-    if let Err(refusal) = consumer_protocol(broker) {
+pub(crate) fn handle(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    request: &ConsumerGroupHeartbeatRequest<'_>,
+) -> Reply {
+    if let Err(refusal) = consumer_protocol(coordinators) {
         return caller.refuse(request, &refusal);
     }
     if let Err(refusal) = rights(caller, request) {
@@ -21,7 +25,7 @@ pub fn handle(broker: &Broker, caller: &Caller, request: &ConsumerGroupHeartbeat
     }
     let sight = caller.sight();
     ask_group(
-        broker,
+        coordinators,
         caller,
         &request.group_id,
         |groups, cx, effects| {

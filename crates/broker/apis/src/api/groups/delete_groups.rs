@@ -2,8 +2,8 @@
 
 use super::ask_shards;
 use super::split;
-use crate::api::shares::offsets::forget;
 use crate::Broker;
+use crate::api::shares::offsets::forget;
 use crate::request::caller::Caller;
 use authorizer::Operation;
 use group_coordinator::share::Places;
@@ -15,7 +15,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::ErrorCode;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGroupsRequest<'_>) -> Reply {
+pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGroupsRequest<'_>) -> Reply {
     // The answer is keyed by the group's id, so each is answered once.
     let ids: BTreeSet<&str> = request.groups_names.iter().map(AsRef::as_ref).collect();
     let (allowed, denied) = split(caller, Operation::Delete, ids.into_iter());
@@ -27,7 +27,7 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DeleteGroupsReque
         let (kept, allowed) = forget_shares(&broker, &caller, allowed).await;
         results.extend(kept);
         let deleted = ask_shards(
-            &broker,
+            &broker.coordinators,
             &caller,
             allowed.iter().map(String::as_str),
             |groups, cx, ids, effects| groups.delete(cx, ids, effects),
@@ -46,7 +46,7 @@ async fn forget_shares(
     mut ids: Vec<String>,
 ) -> (Vec<DeletableGroupResult<'static>>, Vec<String>) {
     let doomed = ask_shards(
-        broker,
+        &broker.coordinators,
         caller,
         ids.iter().map(String::as_str),
         |groups, cx, ids, effects| groups.doom_shares(cx, ids, effects),

@@ -3,11 +3,11 @@
 
 use super::ask_shards;
 use super::split;
-use crate::Broker;
-use coordinator_runtime::lag;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Effects;
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::lag;
 use group_coordinator::{Groups, RequestContext};
 use network::Reply;
 use protocol::extension::GROUP_LAG;
@@ -73,7 +73,7 @@ pub(crate) struct Asked<'a> {
 /// Describes groups. `parts` takes them out of a shard's reply, `topics` are the names of topics that a description
 /// tells. A group with a topic that the caller may not know of is not shown at all, as in Kafka.
 pub(crate) fn describe<G: Described, R: Response + 'static>(
-    broker: &Arc<Broker>,
+    coordinators: &Arc<Coordinators>,
     caller: &Caller,
     asked: &Asked<'_>,
     decide: impl Fn(&mut Groups, RequestContext<'_>, &[&str], &mut Effects<Groups>),
@@ -85,8 +85,8 @@ pub(crate) fn describe<G: Described, R: Response + 'static>(
     let (named, nameless): (Vec<&str>, Vec<&str>) = allowed.into_iter().partition(|id| !id.is_empty());
     let nameless = nameless.into_iter().map(|id| (id, ErrorCode::InvalidGroupId));
     let mut groups: Vec<G> = nameless.chain(denied).map(|(id, code)| G::failed(id, code)).collect();
-    let described = ask_shards(broker, caller, named.into_iter(), decide, parts, G::failed);
-    let (broker, caller, with_operations) = (Arc::clone(broker), caller.clone(), asked.with_operations);
+    let described = ask_shards(coordinators, caller, named.into_iter(), decide, parts, G::failed);
+    let (coordinators, caller, with_operations) = (Arc::clone(coordinators), caller.clone(), asked.with_operations);
     let lag = asked.tags.get(GROUP_LAG).map(<[u8]>::to_vec);
     Reply::Later(Box::pin(async move {
         groups.extend(described.await.into_iter().map(|group| {
@@ -101,7 +101,9 @@ pub(crate) fn describe<G: Described, R: Response + 'static>(
         if let Some(options) = lag {
             for group in &mut groups {
                 let Some(id) = group.found().map(str::to_owned) else { continue };
-                if let Some(report) = lag::described(&broker.coordinators, &|topic| caller.may_describe(topic), &id, &options).await {
+                if let Some(report) =
+                    lag::described(&coordinators, &|topic| caller.may_describe(topic), &id, &options).await
+                {
                     group.tags().push(GROUP_LAG, report);
                 }
             }

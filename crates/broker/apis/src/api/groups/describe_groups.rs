@@ -2,10 +2,10 @@
 
 use super::ask_shards;
 use super::split;
-use crate::Broker;
-use coordinator_runtime::lag;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::lag;
 use network::Reply;
 use protocol::extension::{GROUP_JOURNAL, GROUP_LAG};
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;
@@ -14,21 +14,21 @@ use std::borrow::Cow;
 use std::sync::Arc;
 use types::ErrorCode;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeGroupsRequest<'_>) -> Reply {
+pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &DescribeGroupsRequest<'_>) -> Reply {
     let with_journal = request.unknown_tags.get(GROUP_JOURNAL).is_some();
     let with_operations = request.include_authorized_operations;
     // The empty name is one, too: offsets can be committed for it.
     let (allowed, denied) = split(caller, Operation::Describe, request.groups.iter().map(AsRef::as_ref));
     let mut groups: Vec<DescribedGroup<'static>> = denied.into_iter().map(|(id, code)| failed(id, code)).collect();
     let described = ask_shards(
-        broker,
+        coordinators,
         caller,
         allowed.into_iter(),
         |groups, cx, ids, effects| groups.describe(cx, ids, with_journal, effects),
         |reply| if let group_coordinator::Reply::Describe(described) = reply { Some(described) } else { None },
         failed,
     );
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     let lag = request.unknown_tags.get(GROUP_LAG).map(<[u8]>::to_vec);
     Reply::Later(Box::pin(async move {
         groups.extend(described.await);
@@ -40,7 +40,9 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeGroupsReq
         let found = groups.iter_mut().filter(|group| group.error_code == 0 && group.group_state != "Dead");
         for (group, options) in found.zip(std::iter::repeat(lag.as_deref())) {
             let Some(options) = options else { break };
-            if let Some(report) = lag::described(&broker.coordinators, &|topic| caller.may_describe(topic), &group.group_id, options).await {
+            if let Some(report) =
+                lag::described(&coordinators, &|topic| caller.may_describe(topic), &group.group_id, options).await
+            {
                 group.unknown_tags.push(GROUP_LAG, report);
             }
         }

@@ -1,20 +1,20 @@
 //! FindCoordinator (KIP-699): who coordinates a group, or a transactional id. The topic that their state is in is made
 //! when the first of them is looked for.
 
-use node_context::CREATE_TOPICS_VERSION;
 use crate::Broker;
-use node_context::NodeEndpoint;
-use coordinator_runtime::coordinators::GroupCoordinator;
-use coordinator_runtime::coordinators::Hosted;
-use coordinator_runtime::coordinators::ShareCoordinator;
-use coordinator_runtime::coordinators::TransactionCoordinator;
 use crate::request::caller::Caller;
 use crate::request::liveness::has_others;
 use crate::request::liveness::once_settled;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::coordinators::GroupCoordinator;
+use coordinator_runtime::coordinators::Hosted;
+use coordinator_runtime::coordinators::ShareCoordinator;
+use coordinator_runtime::coordinators::TransactionCoordinator;
 use group_coordinator::Groups;
 use metadata::MetadataImage;
 use network::Reply;
+use node_context::CREATE_TOPICS_VERSION;
+use node_context::NodeEndpoint;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};
@@ -82,7 +82,7 @@ impl Kind {
     }
 }
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: FindCoordinatorRequest<'_>) -> Reply {
+pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: FindCoordinatorRequest<'_>) -> Reply {
     if !has_others(broker) {
         return answer(broker, caller, &request);
     }
@@ -221,7 +221,14 @@ async fn create_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Resu
     };
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
     // The node makes it, on nobody's behalf: who looks for a coordinator need not have the right to make topics.
-    let response = crate::api::forwarding::ask_controller(&broker.context, &caller.of_node(), CREATE_TIMEOUT_MS, CREATE_TOPICS_VERSION, &request).await?;
+    let response = crate::api::forwarding::ask_controller(
+        &broker.context,
+        &caller.of_node(),
+        CREATE_TIMEOUT_MS,
+        CREATE_TOPICS_VERSION,
+        &request,
+    )
+    .await?;
     let code = response.topics.first().and_then(|topic| ErrorCode::from_code(topic.error_code));
     match code.unwrap_or(ErrorCode::UnknownServerError) {
         // Another request was faster.

@@ -2,9 +2,9 @@
 
 use super::ask_group;
 use super::mismatch;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::JoinGroupResponse;
@@ -15,7 +15,7 @@ use types::{ErrorCode, Refusal};
 /// From this version on there may be no protocol in an answer.
 const PROTOCOL_NULLABLE_FROM: i16 = 7;
 
-pub fn handle(broker: &Broker, caller: &Caller, request: &JoinGroupRequest<'_>) -> Reply {
+pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &JoinGroupRequest<'_>) -> Reply {
     let version = caller.version();
     if request.group_id.is_empty() {
         let refusal = Refusal::new(ErrorCode::InvalidGroupId, "a group has a name");
@@ -26,7 +26,7 @@ pub fn handle(broker: &Broker, caller: &Caller, request: &JoinGroupRequest<'_>) 
         return caller.now(&refused(&refusal, version));
     }
     ask_group(
-        broker,
+        coordinators,
         caller,
         &request.group_id,
         |groups, cx, effects| groups.join(cx, request, effects),

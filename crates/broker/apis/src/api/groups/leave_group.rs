@@ -2,16 +2,16 @@
 
 use super::ask_group;
 use super::mismatch;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::leave_group_request::LeaveGroupRequest;
 use protocol::messages::leave_group_response::LeaveGroupResponse;
 use protocol::wire::Refusing;
 use types::{ErrorCode, Refusal};
 
-pub fn handle(broker: &Broker, caller: &Caller, request: &LeaveGroupRequest<'_>) -> Reply {
+pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &LeaveGroupRequest<'_>) -> Reply {
     if request.group_id.is_empty() {
         return caller.refuse(request, &Refusal::new(ErrorCode::InvalidGroupId, "a group has a name"));
     }
@@ -19,7 +19,7 @@ pub fn handle(broker: &Broker, caller: &Caller, request: &LeaveGroupRequest<'_>)
         return caller.refuse(request, &refusal);
     }
     ask_group(
-        broker,
+        coordinators,
         caller,
         &request.group_id,
         |groups, cx, effects| groups.leave(cx, request, effects),

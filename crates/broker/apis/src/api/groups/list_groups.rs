@@ -1,10 +1,10 @@
 //! ListGroups (KIP-518, KIP-848): the groups of every shard of this node.
 
 use super::settled;
-use crate::Broker;
-use coordinator_runtime::lag;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::lag;
 use group_coordinator::Filter;
 use network::Reply;
 use protocol::extension::GROUP_LAG;
@@ -13,22 +13,22 @@ use protocol::messages::list_groups_response::ListGroupsResponse;
 use std::sync::Arc;
 use types::ErrorCode;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ListGroupsRequest<'_>) -> Reply {
+pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &ListGroupsRequest<'_>) -> Reply {
     let lower = |names: &[std::borrow::Cow<'_, str>]| {
         names.iter().map(|name| name.trim().to_ascii_lowercase()).collect::<Vec<_>>()
     };
     let filter = Filter { states: lower(&request.states_filter), types: lower(&request.types_filter) };
-    let answers: Vec<_> = broker
-        .coordinators.groups
+    let answers: Vec<_> = coordinators
+        .groups
         .indexes()
         .into_iter()
         .map(|index| {
-            broker.coordinators.groups.ask(index, |groups, now, ticket, effects| {
+            coordinators.groups.ask(index, |groups, now, ticket, effects| {
                 groups.list(caller.in_group(now, ticket), &filter, effects);
             })
         })
         .collect();
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     let with_lag = lag::is_wanted(&request.unknown_tags);
     Reply::Later(Box::pin(async move {
         let mut response = ListGroupsResponse::default();
@@ -48,7 +48,7 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ListGroupsRequest
             response.groups.retain(|group| caller.may(Operation::Describe, Resource::group(&group.group_id)));
         }
         for group in response.groups.iter_mut().filter(|_| with_lag) {
-            if let Some(report) = lag::listed(&broker.coordinators, &|topic| caller.may_describe(topic), &group.group_id) {
+            if let Some(report) = lag::listed(&coordinators, &|topic| caller.may_describe(topic), &group.group_id) {
                 group.unknown_tags.push(GROUP_LAG, report);
             }
         }

@@ -3,9 +3,9 @@
 use super::ask_group;
 use super::mismatch;
 use super::places;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::Coordinators;
 use metadata::MetadataImage;
 use network::Reply;
 use protocol::messages::offset_commit_request::{
@@ -20,20 +20,21 @@ use types::{ErrorCode, Uuid};
 /// From this version on topics come by id.
 const TOPIC_IDS_FROM: i16 = 10;
 
-pub fn handle(broker: &Broker, caller: &Caller, mut request: OffsetCommitRequest<'_>) -> Reply {
+pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: OffsetCommitRequest<'_>) -> Reply {
     if let Err(refusal) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
         return caller.refuse(&request, &refusal);
     }
     let mut unknown = Vec::new();
     let asked = std::mem::take(&mut request.topics);
-    request.topics = known_topics(caller, &broker.context.image(), caller.version() >= TOPIC_IDS_FROM, asked, &mut unknown);
+    request.topics =
+        known_topics(caller, &coordinators.context.image(), caller.version() >= TOPIC_IDS_FROM, asked, &mut unknown);
     if request.topics.is_empty() {
         return caller.now(&OffsetCommitResponse { topics: merged(unknown), ..OffsetCommitResponse::default() });
     }
     let all_refused = answers(&request.topics);
     let request = &request;
     ask_group(
-        broker,
+        coordinators,
         caller,
         &request.group_id,
         |groups, cx, effects| groups.commit_offsets(cx, request, effects),

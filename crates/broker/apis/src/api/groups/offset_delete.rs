@@ -3,9 +3,9 @@
 use super::ask_group;
 use super::mismatch;
 use super::places;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::offset_delete_request::OffsetDeleteRequest;
 use protocol::messages::offset_delete_response::{
@@ -15,14 +15,14 @@ use protocol::wire::Refusing;
 use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
-pub fn handle(broker: &Broker, caller: &Caller, mut request: OffsetDeleteRequest<'_>) -> Reply {
+pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, mut request: OffsetDeleteRequest<'_>) -> Reply {
     if request.group_id.is_empty() {
         return caller.refuse(&request, &Refusal::new(ErrorCode::InvalidGroupId, "a group has a name"));
     }
     if let Err(refusal) = caller.check(Operation::Delete, Resource::group(&request.group_id)) {
         return caller.refuse(&request, &refusal);
     }
-    let image = broker.context.image();
+    let image = coordinators.context.image();
     let mut unknown: Vec<OffsetDeleteResponseTopic<'static>> = Vec::new();
     request.topics.retain_mut(|topic| {
         let denied = caller.check(Operation::Read, Resource::topic(&topic.name)).err();
@@ -41,7 +41,7 @@ pub fn handle(broker: &Broker, caller: &Caller, mut request: OffsetDeleteRequest
     });
     let request = &request;
     ask_group(
-        broker,
+        coordinators,
         caller,
         &request.group_id,
         |groups, cx, effects| groups.delete_offsets(cx, request, effects),

@@ -6,14 +6,14 @@
 use super::Outcome;
 use super::mismatch;
 use super::settled;
-use crate::Broker;
-use coordinator_runtime::coordinators::Answer;
-use coordinator_runtime::coordinators::GroupCoordinator;
-use coordinator_runtime::coordinators::Hosted;
 use crate::request::caller::Caller;
 use crate::request::leadership;
 use crate::request::leadership::Leadership;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::coordinators::Answer;
+use coordinator_runtime::coordinators::GroupCoordinator;
+use coordinator_runtime::coordinators::Hosted;
 use group_coordinator::Groups;
 use metadata::MetadataImage;
 use network::Reply;
@@ -45,14 +45,14 @@ struct Asked {
     leadership: Option<Leadership>,
 }
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: OffsetFetchRequest<'_>) -> Reply {
+pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: OffsetFetchRequest<'_>) -> Reply {
     let (require_stable, version) = (request.require_stable, caller.version());
     let asked: Vec<Asked> =
-        groups_of(version, request).into_iter().map(|group| ask(broker, caller, group, require_stable)).collect();
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+        groups_of(version, request).into_iter().map(|group| ask(coordinators, caller, group, require_stable)).collect();
+    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Later(Box::pin(async move {
         let claimed = asked.iter().filter_map(|one| one.leadership).collect();
-        let confirmed = leadership::confirm(&broker, caller.timers(), claimed).await;
+        let confirmed = leadership::confirm(&coordinators.manager, caller.timers(), claimed).await;
         let mut groups = Vec::with_capacity(asked.len());
         for Asked { group_id, topics, unknown, answer, leadership } in asked {
             let mut outcome = settled(answer).await;
@@ -60,7 +60,7 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: OffsetFetchRequest
                 outcome = Err(Refusal::new(ErrorCode::NotCoordinator, "another node may coordinate the group by now"));
             }
             let is_asked_for_all = topics.is_empty() && unknown.is_empty();
-            let mut group = group_answer(&broker.context.image(), version, group_id, topics, unknown, outcome);
+            let mut group = group_answer(&coordinators.context.image(), version, group_id, topics, unknown, outcome);
             if is_asked_for_all {
                 group.topics.retain(|topic| caller.may(Operation::Describe, Resource::topic(&topic.name)));
             }
@@ -86,8 +86,13 @@ fn groups_of(version: i16, request: OffsetFetchRequest<'_>) -> Vec<OffsetFetchRe
     vec![OffsetFetchRequestGroup { group_id: request.group_id, topics, ..OffsetFetchRequestGroup::default() }]
 }
 
-fn ask(broker: &Broker, caller: &Caller, mut group: OffsetFetchRequestGroup<'_>, require_stable: bool) -> Asked {
-    let image = broker.context.image();
+fn ask(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    mut group: OffsetFetchRequestGroup<'_>,
+    require_stable: bool,
+) -> Asked {
+    let image = coordinators.context.image();
     let mut unknown = Vec::new();
     if caller.version() >= TOPIC_IDS_FROM
         && let Some(topics) = &mut group.topics
@@ -122,7 +127,7 @@ fn ask(broker: &Broker, caller: &Caller, mut group: OffsetFetchRequestGroup<'_>,
         _ => None,
     };
     let answer = shard.and_then(|index| {
-        broker.coordinators.groups.ask(index, |groups, now, ticket, effects| {
+        coordinators.groups.ask(index, |groups, now, ticket, effects| {
             groups.fetch_offsets(caller.in_group(now, ticket), group, require_stable, effects);
         })
     });

@@ -3,8 +3,8 @@
 use super::describe::Asked;
 use super::describe::describe;
 use super::streams_protocol;
-use crate::Broker;
 use crate::request::caller::Caller;
+use coordinator_runtime::Coordinators;
 use group_coordinator::streams::Wanted;
 use network::Reply;
 use protocol::extension::GROUP_JOURNAL;
@@ -12,8 +12,12 @@ use protocol::messages::streams_group_describe_request::StreamsGroupDescribeRequ
 use protocol::messages::streams_group_describe_response::{DescribedGroup, StreamsGroupDescribeResponse};
 use std::sync::Arc;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &StreamsGroupDescribeRequest<'_>) -> Reply {
-    if let Err(refusal) = streams_protocol(broker) {
+pub(crate) fn handle(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    request: &StreamsGroupDescribeRequest<'_>,
+) -> Reply {
+    if let Err(refusal) = streams_protocol(coordinators) {
         return caller.refuse(request, &refusal);
     }
     let wanted = Wanted {
@@ -21,7 +25,7 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &StreamsGroupDescr
         journal: request.unknown_tags.get(GROUP_JOURNAL).is_some(),
     };
     describe(
-        broker,
+        coordinators,
         caller,
         &Asked {
             ids: &request.group_ids,

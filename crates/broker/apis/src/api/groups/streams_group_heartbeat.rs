@@ -4,14 +4,14 @@
 use super::mismatch;
 use super::settled;
 use super::streams_protocol;
-use node_context::CREATE_TOPICS_VERSION;
 use crate::api::topics::create_topics::may_create;
-use crate::Broker;
-use coordinator_runtime::coordinators::GroupCoordinator;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::coordinators::GroupCoordinator;
 use group_coordinator::streams::Heartbeat;
 use network::Reply;
+use node_context::CREATE_TOPICS_VERSION;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::create_topics_response::CreateTopicsResponse;
 use protocol::messages::streams_group_heartbeat_request::StreamsGroupHeartbeatRequest;
@@ -25,23 +25,27 @@ const CREATE_TIMEOUT_MS: i32 = 5_000;
 /// The status of a member whose application lacks internal topics.
 const MISSING_INTERNAL_TOPICS: i8 = 3;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &StreamsGroupHeartbeatRequest<'_>) -> Reply {
-    if let Err(refusal) = streams_protocol(broker) {
+pub(crate) fn handle(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    request: &StreamsGroupHeartbeatRequest<'_>,
+) -> Reply {
+    if let Err(refusal) = streams_protocol(coordinators) {
         return caller.refuse(request, &refusal);
     }
     if let Err(refusal) = rights(caller, request) {
         return caller.refuse(request, &refusal);
     }
-    let asked = GroupCoordinator::shard_of(&broker.context.image(), &request.group_id).and_then(|index| {
-        broker.coordinators.groups.ask(index, |groups, now, ticket, effects| {
+    let asked = GroupCoordinator::shard_of(&coordinators.context.image(), &request.group_id).and_then(|index| {
+        coordinators.groups.ask(index, |groups, now, ticket, effects| {
             groups.streams_heartbeat(caller.in_group(now, ticket), request, effects);
         })
     });
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Later(Box::pin(async move {
         let response = match settled(asked).await {
             Ok(group_coordinator::Reply::StreamsHeartbeat(said)) if said.missing.is_empty() => said.response,
-            Ok(group_coordinator::Reply::StreamsHeartbeat(said)) => with_topics(&broker, &caller, *said).await,
+            Ok(group_coordinator::Reply::StreamsHeartbeat(said)) => with_topics(&coordinators, &caller, *said).await,
             Ok(_) => StreamsGroupHeartbeatResponse::refusing(&mismatch()),
             Err(refusal) => StreamsGroupHeartbeatResponse::refusing(&refusal),
         };
@@ -62,13 +66,17 @@ fn rights(caller: &Caller, request: &StreamsGroupHeartbeatRequest<'_>) -> Result
 
 /// Makes the missing topics before the answer leaves, so that the member's next heartbeat brings its tasks. If that
 /// fails, the answer says why: nothing else would tell the application.
-async fn with_topics(broker: &Arc<Broker>, caller: &Caller, said: Heartbeat) -> StreamsGroupHeartbeatResponse<'static> {
+async fn with_topics(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    said: Heartbeat,
+) -> StreamsGroupHeartbeatResponse<'static> {
     let Heartbeat { mut response, missing } = said;
     let (missing, denied): (Vec<_>, Vec<_>) =
         missing.into_iter().partition(|topic| may_create(caller, &topic.name).is_ok());
     let denied: Vec<&str> = denied.iter().map(|topic| &*topic.name).collect();
     let unauthorized = (!denied.is_empty()).then(|| format!("Unauthorized to CREATE on topics {}", denied.join(", ")));
-    let not_made = if missing.is_empty() { None } else { make(broker, caller, missing).await };
+    let not_made = if missing.is_empty() { None } else { make(coordinators, caller, missing).await };
     let failures: Vec<String> = unauthorized.into_iter().chain(not_made).collect();
     if !failures.is_empty() {
         let failure = failures.join("; ");
@@ -82,9 +90,21 @@ async fn with_topics(broker: &Arc<Broker>, caller: &Caller, said: Heartbeat) -> 
 }
 
 /// Makes these topics; says which could not be made.
-async fn make(broker: &Arc<Broker>, caller: &Caller, topics: Vec<CreatableTopic<'static>>) -> Option<String> {
+async fn make(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    topics: Vec<CreatableTopic<'static>>,
+) -> Option<String> {
     let request = CreateTopicsRequest { topics, ..CreateTopicsRequest::default() };
-    match crate::api::forwarding::ask_controller(&broker.context, caller, CREATE_TIMEOUT_MS, CREATE_TOPICS_VERSION, &request).await {
+    match crate::api::forwarding::ask_controller(
+        &coordinators.context,
+        caller,
+        CREATE_TIMEOUT_MS,
+        CREATE_TOPICS_VERSION,
+        &request,
+    )
+    .await
+    {
         Ok(made) => failed(&made),
         Err(refusal) => {
             let first = request.topics.first().map_or("", |topic| &*topic.name);

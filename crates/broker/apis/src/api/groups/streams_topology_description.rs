@@ -6,27 +6,27 @@
 use super::ask_group;
 use super::mismatch;
 use super::streams_protocol;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::streams_group_topology_description_update_request::StreamsGroupTopologyDescriptionUpdateRequest;
 use protocol::messages::streams_group_topology_description_update_response::StreamsGroupTopologyDescriptionUpdateResponse;
 use protocol::wire::Refusing;
 
-pub fn handle(
-    broker: &Broker,
+pub(crate) fn handle(
+    coordinators: &Coordinators,
     caller: &Caller,
     request: &StreamsGroupTopologyDescriptionUpdateRequest<'_>,
 ) -> Reply {
-    if let Err(refusal) = streams_protocol(broker) {
+    if let Err(refusal) = streams_protocol(coordinators) {
         return caller.refuse(request, &refusal);
     }
     if let Err(refusal) = caller.check(Operation::Read, Resource::group(&request.group_id)) {
         return caller.refuse(request, &refusal);
     }
     ask_group(
-        broker,
+        coordinators,
         caller,
         &request.group_id,
         |groups, cx, effects| groups.update_topology_description(cx, request, effects),

@@ -2,9 +2,9 @@
 
 use super::ask_group;
 use super::mismatch;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::sync_group_request::SyncGroupRequest;
 use protocol::messages::sync_group_response::SyncGroupResponse;
@@ -14,7 +14,7 @@ use types::{ErrorCode, Refusal};
 /// From this version on a member says which protocol it takes the group to have (KIP-559).
 const PROTOCOL_REQUIRED_FROM: i16 = 5;
 
-pub fn handle(broker: &Broker, caller: &Caller, request: &SyncGroupRequest<'_>) -> Reply {
+pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &SyncGroupRequest<'_>) -> Reply {
     let is_vague = request.protocol_type.is_none() || request.protocol_name.is_none();
     if caller.version() >= PROTOCOL_REQUIRED_FROM && is_vague {
         let why = "protocol type and name must be given";
@@ -27,7 +27,7 @@ pub fn handle(broker: &Broker, caller: &Caller, request: &SyncGroupRequest<'_>) 
         return caller.refuse(request, &refusal);
     }
     ask_group(
-        broker,
+        coordinators,
         caller,
         &request.group_id,
         |groups, cx, effects| groups.sync(cx, request, effects),

@@ -1,19 +1,19 @@
 //! TxnOffsetCommit (KIP-98, KIP-447, KIP-890): offsets that count once a transaction is committed.
 
+use super::mismatch;
 use super::offset_commit::known_topics;
 use super::offset_commit::merged;
 use super::offset_commit::with_code;
-use super::mismatch;
 use super::settled;
 use crate::api::transactions::membership::Joining;
-use coordinator_runtime::coordinators::is_moving;
 use crate::api::transactions::membership::join;
-use crate::Broker;
-use coordinator_runtime::coordinators::GroupCoordinator;
-use coordinator_runtime::coordinators::Hosted;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Transaction;
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::coordinators::GroupCoordinator;
+use coordinator_runtime::coordinators::Hosted;
+use coordinator_runtime::coordinators::is_moving;
 use group_coordinator::Groups;
 use network::Reply;
 use protocol::messages::offset_commit_request::{
@@ -34,7 +34,7 @@ const ADDS_SINCE: i16 = 5;
 /// From this version on clients know TRANSACTION_ABORTABLE.
 const ABORTABLE_SINCE: i16 = 4;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: TxnOffsetCommitRequest<'_>) -> Reply {
+pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: TxnOffsetCommitRequest<'_>) -> Reply {
     let rights = caller
         .check(Operation::Write, Resource::transactional_id(&request.transactional_id))
         .and_then(|()| caller.check(Operation::Read, Resource::group(&request.group_id)));
@@ -46,13 +46,14 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: TxnOffsetCommitReq
     let mut unknown = Vec::new();
     let mut commit = as_commit(request);
     let asked = std::mem::take(&mut commit.topics);
-    commit.topics = known_topics(caller, &broker.context.image(), caller.version() >= TOPIC_IDS_FROM, asked, &mut unknown);
-    let (broker, caller, commit) = (Arc::clone(broker), caller.clone(), commit.into_owned());
+    commit.topics =
+        known_topics(caller, &coordinators.context.image(), caller.version() >= TOPIC_IDS_FROM, asked, &mut unknown);
+    let (coordinators, caller, commit) = (Arc::clone(coordinators), caller.clone(), commit.into_owned());
     Reply::Later(Box::pin(async move {
         let mut topics = unknown;
         if !commit.topics.is_empty() {
             let refused = |code| with_code(super::offset_commit::answers(&commit.topics), code);
-            topics.extend(match committed(&broker, &caller, &id, producer, &commit).await {
+            topics.extend(match committed(&coordinators, &caller, &id, producer, &commit).await {
                 Ok(group_coordinator::Reply::OffsetCommit(response)) => response.topics,
                 Ok(_) => refused(mismatch().code),
                 Err(refusal) => refused(understood(refusal.code, caller.version())),
@@ -63,29 +64,29 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: TxnOffsetCommitReq
 }
 
 async fn committed(
-    broker: &Arc<Broker>,
+    coordinators: &Arc<Coordinators>,
     caller: &Caller,
     id: &str,
     producer: Transaction,
     commit: &OffsetCommitRequest<'_>,
 ) -> Result<group_coordinator::Reply, Refusal> {
-    let index = GroupCoordinator::shard_of(&broker.context.image(), &commit.group_id)?;
+    let index = GroupCoordinator::shard_of(&coordinators.context.image(), &commit.group_id)?;
     let moved = |refusal: Refusal| match refusal.code {
         ErrorCode::InvalidProducerEpoch => refusal,
         _ => Refusal::new(ErrorCode::NotCoordinator, refusal.message),
     };
-    let partition = broker.manager.partition_by_name(Groups::TOPIC, index).map_err(moved)?;
+    let partition = coordinators.manager.partition_by_name(Groups::TOPIC, index).map_err(moved)?;
     let adds = caller.version() >= ADDS_SINCE;
     let new = partition.new_transaction(producer, adds).map_err(moved)?;
     if new.is_some() {
         let partitions = vec![(Groups::TOPIC.into(), index)];
         let joining = Joining { id, producer, partitions, adds };
-        let code = join(&broker.coordinators, &joining).await.first().copied().unwrap_or(ErrorCode::None);
+        let code = join(&coordinators, &joining).await.first().copied().unwrap_or(ErrorCode::None);
         if code != ErrorCode::None {
             return Err(Refusal::new(code, "the transaction's coordinator refuses the group's offsets"));
         }
     }
-    let answer = broker.coordinators.groups.ask_if(
+    let answer = coordinators.groups.ask_if(
         index,
         |partition| partition.admit_transaction(producer, new),
         |groups, now, ticket, effects, ()| {

@@ -1,15 +1,15 @@
 //! DeleteRecords (KIP-107): moves a partition's log start offset up, answered once that is on the disks of all replicas
 //! in sync: the next leader would show the records again. Segments below it go with the next retention pass.
 
-use crate::Broker;
-use partition::partition::Partition;
-use partition::partition::Signal;
 use crate::request::caller::Caller;
 use crate::request::changes;
 use crate::request::commits::Commits;
-use network::Timers;
 use authorizer::{Operation, Resource};
 use network::Reply;
+use network::Timers;
+use partition::ReplicaManager;
+use partition::partition::Partition;
+use partition::partition::Signal;
 use protocol::messages::delete_records_request::{DeleteRecordsRequest, DeleteRecordsTopic};
 use protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,
@@ -32,17 +32,17 @@ struct Wanted {
     index: usize,
 }
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: DeleteRecordsRequest<'_>) -> Reply {
-    let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
+pub(crate) fn handle(manager: &Arc<ReplicaManager>, caller: &Caller, request: DeleteRecordsRequest<'_>) -> Reply {
+    let (manager, caller, request) = (Arc::clone(manager), caller.clone(), request.into_owned());
     Reply::Later(Box::pin(async move {
-        let mut commits = commits(&broker, &request);
+        let mut commits = commits(&manager, &request);
         if !commits.is_empty() {
-            commits.wait(&broker, caller.timers()).await;
+            commits.wait(&manager, caller.timers()).await;
         }
-        let (mut response, wanted) = want_starts(&broker, &caller, &request, &commits);
+        let (mut response, wanted) = want_starts(&manager, &caller, &request, &commits);
         if !wanted.is_empty() {
             let time = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-            let deleted = keep_starts(&broker, wanted, &mut response, (caller.timers(), time)).await;
+            let deleted = keep_starts(&manager, wanted, &mut response, (caller.timers(), time)).await;
             changes::log(&caller, &changes::capped(deleted.into_iter()));
         }
         caller.later(&response)
@@ -50,12 +50,12 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: DeleteRecordsReque
 }
 
 /// Confirmed records can be deleted, so the request waits until they are committed.
-fn commits(broker: &Broker, request: &DeleteRecordsRequest<'_>) -> Commits {
+fn commits(manager: &ReplicaManager, request: &DeleteRecordsRequest<'_>) -> Commits {
     let mut commits = Commits::default();
     let all = request.topics.iter().flat_map(|topic| topic.partitions.iter().map(move |one| (&topic.name, one)));
     for (topic, one) in all {
         // An error of the partition is told when its start is to be moved.
-        if let Ok(partition) = broker.manager.partition_by_name(topic, one.partition_index)
+        if let Ok(partition) = manager.partition_by_name(topic, one.partition_index)
             && (one.offset == HIGH_WATERMARK || one.offset > partition.high_watermark().0)
         {
             commits.add(partition);
@@ -66,7 +66,7 @@ fn commits(broker: &Broker, request: &DeleteRecordsRequest<'_>) -> Commits {
 
 /// Lets each partition decide on its new start. The answers of those that take one are blank until it is written.
 fn want_starts(
-    broker: &Broker,
+    manager: &ReplicaManager,
     caller: &Caller,
     request: &DeleteRecordsRequest<'_>,
     commits: &Commits,
@@ -85,7 +85,7 @@ fn want_starts(
                 low_watermark: -1,
                 ..DeleteRecordsPartitionResult::default()
             };
-            match want_start(broker, caller, commits, &topic.name, (asked.partition_index, asked.offset)) {
+            match want_start(manager, caller, commits, &topic.name, (asked.partition_index, asked.offset)) {
                 Ok((partition, start)) => {
                     wanted.push(Wanted { partition, start, topic: response.topics.len(), index: partitions.len() });
                     partitions.push(blank);
@@ -107,12 +107,12 @@ fn want_starts(
 /// Waits until the new starts are on disk, and answers for them. Returns a sentence for each partition that has lost
 /// records.
 async fn keep_starts(
-    broker: &Broker,
+    manager: &ReplicaManager,
     wanted: Vec<Wanted>,
     response: &mut DeleteRecordsResponse<'static>,
     (timers, time): (&Timers, Duration),
 ) -> Vec<String> {
-    let codes = keep_own_starts(broker, &wanted).await;
+    let codes = keep_own_starts(manager, &wanted).await;
     let signal = Arc::new(Signal::default());
     let _in_time = timers.within(time, replicas_follow(&wanted, &signal)).await;
     let mut deleted = Vec::new();
@@ -135,12 +135,12 @@ async fn keep_starts(
 
 /// Waits until the new starts are on this node's disks. A partition that moves to another log dir meanwhile is waited
 /// for there.
-async fn keep_own_starts(broker: &Broker, wanted: &[Wanted]) -> Vec<ErrorCode> {
+async fn keep_own_starts(manager: &ReplicaManager, wanted: &[Wanted]) -> Vec<ErrorCode> {
     let mut codes = vec![ErrorCode::None; wanted.len()];
     let mut open: Vec<(usize, usize)> = wanted.iter().map(|one| one.partition.dir()).enumerate().collect();
     while !open.is_empty() {
         let dirs: BTreeSet<usize> = open.iter().map(|(_, dir)| *dir).collect();
-        let kept: Vec<_> = dirs.into_iter().map(|dir| (dir, broker.manager.log_dirs[dir].flusher.want_log_starts())).collect();
+        let kept: Vec<_> = dirs.into_iter().map(|dir| (dir, manager.log_dirs[dir].flusher.want_log_starts())).collect();
         let mut is_kept = BTreeMap::new();
         for (dir, kept) in kept {
             // The request's timeout is for the other replicas; this is the leader's own work, which Kafka does at once.
@@ -174,15 +174,15 @@ fn last_words(topic: &DeleteRecordsTopic<'_>) -> BTreeMap<i32, usize> {
 }
 
 fn want_start(
-    broker: &Broker,
+    manager: &ReplicaManager,
     caller: &Caller,
     commits: &Commits,
     topic: &str,
     (index, offset): (i32, i64),
 ) -> Result<(Arc<Partition>, Offset), Refusal> {
     caller.check(Operation::Delete, Resource::topic(topic))?;
-    let partition = broker.manager.partition_by_name(topic, index)?;
-    if broker.context.is_internal(topic) || topic == remote_log::METADATA_TOPIC {
+    let partition = manager.partition_by_name(topic, index)?;
+    if manager.context.is_internal(topic) || topic == remote_log::METADATA_TOPIC {
         return Err(Refusal::new(
             ErrorCode::InvalidTopicException,
             format!("records of internal topic {topic} cannot be deleted"),

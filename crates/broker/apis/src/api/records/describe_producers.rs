@@ -1,9 +1,9 @@
 //! DescribeProducers (KIP-664): the producer ids that a partition remembers.
 
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
+use partition::ReplicaManager;
 use protocol::messages::describe_producers_request::DescribeProducersRequest;
 use protocol::messages::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
@@ -11,7 +11,7 @@ use protocol::messages::describe_producers_response::{
 use std::borrow::Cow;
 use types::{ErrorCode, Refusal};
 
-pub fn handle(broker: &Broker, caller: &Caller, request: &DescribeProducersRequest<'_>) -> Reply {
+pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &DescribeProducersRequest<'_>) -> Reply {
     let topics = request.topics.iter().map(|topic| {
         let invalid = |why| Refusal::new(ErrorCode::InvalidTopicException, why);
         let refused = caller
@@ -21,7 +21,7 @@ pub fn handle(broker: &Broker, caller: &Caller, request: &DescribeProducersReque
         let partitions = topic.partition_indexes.iter().map(|&index| {
             let found = match &refused {
                 Some(refusal) => Err(refusal.clone()),
-                None => broker.manager.partition_by_name(&topic.name, index).map(|partition| partition.active_producers()),
+                None => manager.partition_by_name(&topic.name, index).map(|partition| partition.active_producers()),
             };
             partition_answer(index, found)
         });

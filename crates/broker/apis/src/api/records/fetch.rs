@@ -2,17 +2,17 @@
 //! stable offset, and hands file slices, not bytes, to the connection. Waits for `min_bytes` at its partitions.
 
 use crate::Broker;
+use crate::request::caller::Caller;
+use crate::request::commits::COMMIT_WAIT_MS_MAX;
+use network::Reply;
+use network::Timers;
 use partition::partition::Event;
 use partition::partition::Partition;
 use partition::partition::ReadOutcome;
 use partition::partition::ReadRequest;
 use partition::partition::Signal;
-use replica_fetcher::Side;
-use crate::request::caller::Caller;
-use crate::request::commits::COMMIT_WAIT_MS_MAX;
-use network::Timers;
-use network::Reply;
 use protocol::messages::fetch_request::FetchRequest;
+use replica_fetcher::Side;
 use replication::SessionTopic;
 use std::sync::Arc;
 use types::{Monotonic, NodeId, Offset, Refusal};
@@ -25,7 +25,7 @@ mod tiered;
 pub use followers::FollowerFetches;
 use plan::{Place, Plan, Target};
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
+pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
     if let Err(reason) = crate::api::check_named(named) {
         return Reply::Close(reason);
@@ -155,7 +155,13 @@ fn read_one(
         && let SessionTopic::Id(id) = target.key.0
     {
         let lag_max_ms = broker.context.config.number("replica.lag.time.max.ms");
-        broker.replicas.in_sync.look((id, target.key.1), partition, &broker.context.quorum.borrowed_image(), now, lag_max_ms);
+        broker.replicas.in_sync.look(
+            (id, target.key.1),
+            partition,
+            &broker.context.quorum.borrowed_image(),
+            now,
+            lag_max_ms,
+        );
     }
     Ok(read)
 }

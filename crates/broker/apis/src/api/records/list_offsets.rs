@@ -2,16 +2,16 @@
 //! time.
 
 use crate::Broker;
-use node_context::broker_config;
+use crate::request::caller::Caller;
+use crate::request::commits::Commits;
+use authorizer::{Operation, Resource};
 use coordinator_runtime::lag;
+use network::Reply;
+use node_context::YieldBudget;
+use node_context::broker_config;
 use partition::partition::FoundOffset;
 use partition::partition::Isolation;
 use partition::partition::Partition;
-use crate::request::caller::Caller;
-use crate::request::commits::Commits;
-use node_context::Pace;
-use authorizer::{Operation, Resource};
-use network::Reply;
 use protocol::extension::GROUP_LAG;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use protocol::messages::list_offsets_response::{
@@ -37,13 +37,13 @@ mod special {
 const CONSUMER: i32 = -1;
 const READ_COMMITTED: i8 = 1;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: ListOffsetsRequest<'_>) -> Reply {
+pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: ListOffsetsRequest<'_>) -> Reply {
     let mut commits = commits(broker, &request);
     if look_ups(&request) > 1 || !commits.is_empty() || searches_tiers(broker, &request) {
         let (broker, caller, request) = (Arc::clone(broker), caller.clone(), request.into_owned());
         return Reply::Later(Box::pin(async move {
             if !commits.is_empty() {
-                commits.wait(&broker, caller.timers()).await;
+                commits.wait(&broker.manager, caller.timers()).await;
             }
             caller.later(&in_turns(&broker, &caller, &request, &commits).await)
         }));
@@ -106,7 +106,7 @@ async fn in_turns<'a>(
     request: &'a ListOffsetsRequest<'_>,
     commits: &'a Commits,
 ) -> ListOffsetsResponse<'a> {
-    let (mut asked, mut pace) = (Asked::of(request, commits), Pace::new(&broker.context.clock));
+    let (mut asked, mut pace) = (Asked::of(request, commits), YieldBudget::new(&broker.context.clock));
     let mut topics = Vec::new();
     for topic in &request.topics {
         let mut partitions = Vec::new();
@@ -147,7 +147,11 @@ async fn find_in_tiers(
         return Ok(None);
     };
     let search = tiers.begin_search(broker.context.key_of(&partition.tp)?, partition, Timestamp(one.timestamp))?;
-    let wait = broker_config(&broker.context.config, &broker.context.quorum.borrowed_image(), "remote.list.offsets.request.timeout.ms");
+    let wait = broker_config(
+        &broker.context.config,
+        &broker.context.quorum.borrowed_image(),
+        "remote.list.offsets.request.timeout.ms",
+    );
     let wait = Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(30_000));
     match caller.timers().within(wait, search).await {
         Some(Ok(found)) => found,

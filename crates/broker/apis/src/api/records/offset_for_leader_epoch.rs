@@ -1,10 +1,10 @@
 //! OffsetForLeaderEpoch (KIP-101, KIP-320): where an epoch ended in this log, so that a client or follower finds where
 //! it diverged.
 
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
+use partition::ReplicaManager;
 use protocol::messages::offset_for_leader_epoch_request::{OffsetForLeaderEpochRequest, OffsetForLeaderPartition};
 use protocol::messages::offset_for_leader_epoch_response::{
     EpochEndOffset, OffsetForLeaderEpochResponse, OffsetForLeaderTopicResult,
@@ -12,14 +12,14 @@ use protocol::messages::offset_for_leader_epoch_response::{
 use std::borrow::Cow;
 use types::{LeaderEpoch, Offset, Refusal};
 
-pub fn handle(broker: &Broker, caller: &Caller, request: &OffsetForLeaderEpochRequest<'_>) -> Reply {
+pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &OffsetForLeaderEpochRequest<'_>) -> Reply {
     // Followers ask for everything, too.
     let is_node = caller.may(Operation::ClusterAction, Resource::CLUSTER);
     let check = |topic: &str| match is_node {
         true => Ok(()),
         false => caller.check(Operation::Describe, Resource::topic(topic)),
     };
-    let find = |topic: &str, asked| check(topic).and_then(|()| find(broker, topic, asked));
+    let find = |topic: &str, asked| check(topic).and_then(|()| find(manager, topic, asked));
     let topics = request.topics.iter().map(|topic| OffsetForLeaderTopicResult {
         topic: Cow::Borrowed(&topic.topic),
         partitions: topic.partitions.iter().map(|asked| answer(asked, find(&topic.topic, asked))).collect(),
@@ -29,11 +29,11 @@ pub fn handle(broker: &Broker, caller: &Caller, request: &OffsetForLeaderEpochRe
 }
 
 fn find(
-    broker: &Broker,
+    manager: &ReplicaManager,
     topic: &str,
     asked: &OffsetForLeaderPartition,
 ) -> Result<Option<(LeaderEpoch, Offset)>, Refusal> {
-    let partition = broker.manager.partition_by_name(topic, asked.partition)?;
+    let partition = manager.partition_by_name(topic, asked.partition)?;
     partition.epoch_end(LeaderEpoch(asked.current_leader_epoch), LeaderEpoch(asked.leader_epoch))
 }
 

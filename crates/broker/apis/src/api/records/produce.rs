@@ -13,17 +13,17 @@ mod schemas;
 mod transactions;
 
 use crate::Broker;
+use crate::request::caller::Caller;
+use authorizer::{Operation, Resource};
+use coordinator_core::Transaction;
+use network::Reply;
+use network::Timers;
+use node_context::NodeContext;
+use partition::ReplicaManager;
 use partition::partition::CommitGroup;
 use partition::partition::Partition;
 use partition::partition::Signal;
 use partition::partition::Written;
-use crate::request::caller::Caller;
-use network::Timers;
-use authorizer::{Operation, Resource};
-use coordinator_core::Transaction;
-use network::Reply;
-use node_context::NodeContext;
-use partition::ReplicaManager;
 use partition_log::NewTransaction;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{

@@ -3,8 +3,8 @@
 use super::acknowledged::Speaker;
 use super::acknowledged::Told;
 use super::member;
-use crate::Broker;
 use crate::request::caller::Caller;
+use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::share_acknowledge_request::ShareAcknowledgeRequest;
 use protocol::messages::share_acknowledge_response::{
@@ -17,23 +17,27 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareAcknowledgeRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    request: &ShareAcknowledgeRequest<'_>,
+) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
     if let Err(reason) = crate::api::check_named(named) {
         return Reply::Close(reason);
     }
-    let counted = member(broker, caller, request.group_id.as_deref(), request.member_id.as_deref());
+    let counted = member(&coordinators.context, caller, request.group_id.as_deref(), request.member_id.as_deref());
     let counted = counted.and_then(|(group, member)| {
-        broker.coordinators.shares.sessions().count(group, member, request.share_session_epoch)?;
+        coordinators.shares.sessions().count(group, member, request.share_session_epoch)?;
         Ok((Arc::from(group), Arc::from(member)))
     });
     let (group, member): (Arc<str>, Arc<str>) = match counted {
         Ok(counted) => counted,
         Err(refusal) => return caller.refuse(request, &refusal),
     };
-    let image = broker.context.image();
+    let image = coordinators.context.image();
     let (is_renewal, is_last) = (request.is_renew_ack, request.share_session_epoch == FINAL);
-    let speaker = Speaker { broker, caller, image: &image, group: &group, member: &member, is_renewal };
+    let speaker = Speaker { coordinators, caller, image: &image, group: &group, member: &member, is_renewal };
     let settling = speaker.say(request.topics.iter().flat_map(|topic| {
         topic.partitions.iter().map(|partition| {
             let batches = partition.acknowledgement_batches.iter().map(|batch| Acknowledgement {
@@ -44,17 +48,22 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareAcknowledgeR
             ((topic.topic_id, partition.partition_index), batches.collect())
         })
     }));
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Later(Box::pin(async move {
         let told = settling.done().await;
         if is_last {
-            broker.coordinators.shares.leave(&broker.coordinators, &group, &member, None);
+            coordinators.shares.leave(&coordinators, &group, &member, None);
         }
-        caller.later(&response(&broker, &caller, &group, told))
+        caller.later(&response(&coordinators, &caller, &group, told))
     }))
 }
 
-fn response(broker: &Broker, caller: &Caller, group: &str, told: Told) -> ShareAcknowledgeResponse<'static> {
+fn response(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    group: &str,
+    told: Told,
+) -> ShareAcknowledgeResponse<'static> {
     let mut topics: Vec<ShareAcknowledgeTopicResponse<'static>> = Vec::new();
     let mut leaders = BTreeSet::new();
     for ((topic_id, partition_index), outcome) in told {
@@ -63,7 +72,7 @@ fn response(broker: &Broker, caller: &Caller, group: &str, told: Told) -> ShareA
             data.error_code = refusal.code.code();
             data.error_message = message(refusal);
             if data.error_code == ErrorCode::NotLeaderOrFollower.code()
-                && let Some((leader, epoch)) = broker.context.leader_of(topic_id, "", partition_index)
+                && let Some((leader, epoch)) = coordinators.context.leader_of(topic_id, "", partition_index)
             {
                 data.current_leader =
                     LeaderIdAndEpoch { leader_id: leader.0, leader_epoch: epoch.0, ..LeaderIdAndEpoch::default() };
@@ -79,15 +88,16 @@ fn response(broker: &Broker, caller: &Caller, group: &str, told: Told) -> ShareA
             }
         }
     }
-    let endpoints = broker.context.endpoints_of(caller.listener(), &leaders).into_iter().map(|endpoint| NodeEndpoint {
-        node_id: endpoint.node.0,
-        host: Cow::Owned(endpoint.host),
-        port: endpoint.port,
-        rack: endpoint.rack.map(Cow::Owned),
-        ..NodeEndpoint::default()
-    });
+    let endpoints =
+        coordinators.context.endpoints_of(caller.listener(), &leaders).into_iter().map(|endpoint| NodeEndpoint {
+            node_id: endpoint.node.0,
+            host: Cow::Owned(endpoint.host),
+            port: endpoint.port,
+            rack: endpoint.rack.map(Cow::Owned),
+            ..NodeEndpoint::default()
+        });
     ShareAcknowledgeResponse {
-        acquisition_lock_timeout_ms: broker.coordinators.shares.settings(&broker.context.image(), group).limits.lock_ms,
+        acquisition_lock_timeout_ms: coordinators.shares.settings(&coordinators.context.image(), group).limits.lock_ms,
         responses: topics,
         node_endpoints: endpoints.collect(),
         ..ShareAcknowledgeResponse::default()

@@ -1,8 +1,8 @@
 //! Acknowledgements: members say what became of records that they hold, in a ShareAcknowledge or a ShareFetch.
 
 use super::check_place;
-use crate::Broker;
 use crate::request::caller::Caller;
+use coordinator_runtime::Coordinators;
 use coordinator_runtime::shares::Held;
 use coordinator_runtime::shares::persist;
 use metadata::MetadataImage;
@@ -31,7 +31,7 @@ pub(super) struct Settling {
 
 /// The member that says it, and to whom.
 pub(super) struct Speaker<'a> {
-    pub(super) broker: &'a Arc<Broker>,
+    pub(super) coordinators: &'a Arc<Coordinators>,
     pub(super) caller: &'a Caller,
     pub(super) image: &'a MetadataImage,
     pub(super) group: &'a Arc<str>,
@@ -72,7 +72,7 @@ impl Speaker<'_> {
         place: Place,
         batches: &[Acknowledgement],
     ) -> Result<Option<oneshot::Receiver<Result<(), Refusal>>>, Refusal> {
-        let broker = self.broker;
+        let coordinators = self.coordinators;
         if self.image.topics().by_id(place.0).is_some() {
             self.check(batches)?;
         }
@@ -82,21 +82,21 @@ impl Speaker<'_> {
         }
         let key = Key { group: Arc::clone(self.group), topic: place.0, partition: place.1 };
         let not_here = || Refusal::new(ErrorCode::UnknownTopicOrPartition, "");
-        let held: Arc<Held> = broker.coordinators.shares.known(&key).ok_or_else(not_here)?;
-        let limits = broker.coordinators.shares.settings(self.image, self.group).limits;
-        let now = broker.context.clock.monotonic();
-        let said = held.with(&broker.coordinators, |share| (share.acknowledge(now, &limits, self.member, batches), false))?;
+        let held: Arc<Held> = coordinators.shares.known(&key).ok_or_else(not_here)?;
+        let limits = coordinators.shares.settings(self.image, self.group).limits;
+        let now = coordinators.context.clock.monotonic();
+        let said = held.with(&coordinators, |share| (share.acknowledge(now, &limits, self.member, batches), false))?;
         // While the partition is read, nobody holds anything of this leader's.
         let never_delivered = || Refusal::new(ErrorCode::InvalidRecordState, "these records were never delivered");
         let write = said.ok_or_else(never_delivered)??;
         let records = batches.iter().map(|batch| batch.last.abs_diff(batch.first) + 1);
-        broker.context.metrics.shares.acknowledgements.add(records.sum());
+        coordinators.context.metrics.shares.acknowledgements.add(records.sum());
         Ok(write.map(|write| {
             let (tell, told) = oneshot::channel();
-            let broker = Arc::clone(broker);
+            let coordinators = Arc::clone(coordinators);
             tokio::task::spawn_local(async move {
                 // The client may have gone meanwhile.
-                let _gone = tell.send(persist(&broker.coordinators, &held, write).await);
+                let _gone = tell.send(persist(&coordinators, &held, write).await);
             });
             told
         }))

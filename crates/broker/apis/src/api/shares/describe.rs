@@ -3,21 +3,25 @@
 use super::share_protocol;
 use crate::api::groups::describe::Asked;
 use crate::api::groups::describe::describe;
-use crate::Broker;
 use crate::request::caller::Caller;
+use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::extension::GROUP_JOURNAL;
 use protocol::messages::share_group_describe_request::ShareGroupDescribeRequest;
 use protocol::messages::share_group_describe_response::{DescribedGroup, ShareGroupDescribeResponse};
 use std::sync::Arc;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroupDescribeRequest<'_>) -> Reply {
-    if let Err(refusal) = share_protocol(&broker.context.quorum.borrowed_image()) {
+pub(crate) fn handle(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    request: &ShareGroupDescribeRequest<'_>,
+) -> Reply {
+    if let Err(refusal) = share_protocol(&coordinators.context.quorum.borrowed_image()) {
         return caller.refuse(request, &refusal);
     }
     let with_journal = request.unknown_tags.get(GROUP_JOURNAL).is_some();
     describe(
-        broker,
+        coordinators,
         caller,
         &Asked {
             ids: &request.group_ids,

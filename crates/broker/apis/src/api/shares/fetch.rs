@@ -11,16 +11,16 @@ use super::acknowledged::Told;
 use super::check_place;
 use super::member;
 use crate::Broker;
-use partition::partition::Event;
-use partition::partition::Signal;
 use crate::request::caller::Caller;
 use crate::request::session::Session;
 use coordinator_runtime::shares::Held;
 use coordinator_runtime::shares::Settings;
-use remote_log_runtime as tiers;
 use network::{ConnContext, Reply};
+use partition::partition::Event;
+use partition::partition::Signal;
 use protocol::messages::share_fetch_request::ShareFetchRequest;
 use read::{Attempt, Taker};
+use remote_log_runtime as tiers;
 use share_coordinator::Key;
 use share_coordinator::partition::{Acknowledgement, AcquireMode, Wish};
 use share_coordinator::sessions::{FINAL, FIRST, Place};
@@ -55,7 +55,7 @@ struct Plan {
     is_last: bool,
 }
 
-pub fn handle(
+pub(crate) fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,
     cx: &mut ConnContext<Session>,
@@ -79,7 +79,7 @@ pub fn handle(
         if plan.is_last {
             broker.coordinators.shares.leave(&broker.coordinators, &plan.group, &plan.wish.member, None);
         }
-        let answer = respond::encode(&broker, &caller, &plan, attempt, told);
+        let answer = respond::encode(&broker.context, &caller, &plan, attempt, told);
         answer.inspect_err(|reason| tracing::error!(%reason, "a ShareFetch could not be answered")).ok()
     }))
 }
@@ -125,7 +125,7 @@ fn begin(
     cx: &mut ConnContext<Session>,
     request: &ShareFetchRequest<'_>,
 ) -> Result<(Plan, Option<Settling>), Refusal> {
-    let (group, member) = member(broker, caller, request.group_id.as_deref(), request.member_id.as_deref())?;
+    let (group, member) = member(&broker.context, caller, request.group_id.as_deref(), request.member_id.as_deref())?;
     check_renewal(request)?;
     let (group, member): (Arc<str>, Arc<str>) = (group.into(), member.into());
     let epoch = request.share_session_epoch;
@@ -135,18 +135,27 @@ fn begin(
     let image = broker.context.image();
     let settling = has_said.then(|| {
         let is_renewal = request.is_renew_ack;
-        let speaker = Speaker { broker, caller, image: &image, group: &group, member: &member, is_renewal };
+        let speaker = Speaker {
+            coordinators: &broker.coordinators,
+            caller,
+            image: &image,
+            group: &group,
+            member: &member,
+            is_renewal,
+        };
         speaker.say(said(request))
     });
     let places = if epoch == FINAL || request.is_renew_ack { Vec::new() } else { places };
     let target = |place: Place| {
         let key = Key { group: Arc::clone(&group), topic: place.0, partition: place.1 };
-        let held = check_place(caller, &image, place).and_then(|()| broker.coordinators.shares.hold(&broker.coordinators, &key));
+        let held = check_place(caller, &image, place)
+            .and_then(|()| broker.coordinators.shares.hold(&broker.coordinators, &key));
         Target { place, held }
     };
     let is_limited = request.share_acquire_mode == RECORD_LIMIT;
     let of_quota = broker.throttle.answer_bytes_max(caller);
-    let bytes_max = usize::try_from(request.max_bytes).unwrap_or(0).min(broker.context.config.fetch_bytes_max).min(of_quota);
+    let bytes_max =
+        usize::try_from(request.max_bytes).unwrap_or(0).min(broker.context.config.fetch_bytes_max).min(of_quota);
     let plan = Plan {
         settings: broker.coordinators.shares.settings(&image, &group),
         targets: places.into_iter().map(target).collect(),
@@ -184,7 +193,7 @@ fn places(
             Err(Refusal::new(ErrorCode::InvalidRequest, "a session cannot begin with acknowledgements"))
         }
         FIRST => {
-            let connection = cx.session.shares(broker);
+            let connection = cx.session.shares(&broker.coordinators);
             broker.coordinators.shares.sessions().begin(group, member, named.clone(), connection.number())?;
             connection.add(group, member);
             Ok(named)
@@ -233,7 +242,7 @@ async fn wait(broker: &Arc<Broker>, caller: &Caller, plan: &Plan) -> Attempt {
         // Tiered storage is read once in any case. Another member may take those records first, so it is read again
         // while there is time and the store works.
         let may_bring = brought.is_empty() || (brought.len() < BRINGS_MAX && !is_over && !has_failed);
-        let attempt = Taker::new(broker, plan, &brought).take(is_over, may_bring);
+        let attempt = Taker::new(&broker.coordinators, plan, &brought).take(is_over, may_bring);
         if let Some(lacks) = attempt.lacks {
             // Nothing was taken yet.
             brought.push(tiered::bring(broker, caller, plan, lacks).await);

@@ -3,16 +3,16 @@
 
 use super::check_member;
 use super::share_protocol;
+use crate::Broker;
+use crate::api::groups::ask_group_for_good;
 use crate::api::groups::find_coordinator::Kind;
 use crate::api::groups::find_coordinator::ensure_topic;
-use crate::api::groups::ask_group_for_good;
 use crate::api::groups::mismatch;
-use crate::Broker;
-use coordinator_runtime::coordinators::GroupCoordinator;
 use crate::request::caller::Caller;
+use authorizer::{Operation, Resource};
+use coordinator_runtime::coordinators::GroupCoordinator;
 use coordinator_runtime::shares::persister;
 use coordinator_runtime::shares::persister::Ask;
-use authorizer::{Operation, Resource};
 use group_coordinator::share::Initialize;
 use network::Reply;
 use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
@@ -24,14 +24,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use types::{Refusal, Uuid};
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroupHeartbeatRequest<'_>) -> Reply {
+pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &ShareGroupHeartbeatRequest<'_>) -> Reply {
     if let Err(refusal) = check(broker, caller, request) {
         return caller.refuse(request, &refusal);
     }
     let group: Arc<str> = (*request.group_id).into();
     let (of_node, asking) = (caller.of_node(), Arc::clone(broker));
     ask_group_for_good(
-        broker,
+        &broker.coordinators,
         caller,
         &request.group_id,
         |groups, cx, effects| groups.share_heartbeat(cx, request, effects),
@@ -73,7 +73,10 @@ pub(super) async fn begin_states(broker: Arc<Broker>, of_node: Caller, group: Ar
 pub(super) fn note_states(broker: &Broker, group: &str, outcomes: &[BTreeMap<Uuid, BTreeSet<i32>>; 2]) {
     let Ok(index) = GroupCoordinator::shard_of(&broker.context.image(), group) else { return };
     for (topics, is_there) in outcomes.iter().zip([false, true]).filter(|(topics, _)| !topics.is_empty()) {
-        broker.coordinators.groups.step(index, |groups, now, effects| groups.share_begun(now, group, topics, is_there, effects));
+        broker
+            .coordinators
+            .groups
+            .step(index, |groups, now, effects| groups.share_begun(now, group, topics, is_there, effects));
     }
 }
 

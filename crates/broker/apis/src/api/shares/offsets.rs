@@ -6,15 +6,15 @@ mod latest;
 use super::heartbeat::begin;
 use super::heartbeat::note_states;
 use super::share_protocol;
+use crate::Broker;
 use crate::api::groups::mismatch;
 use crate::api::groups::settled;
-use crate::Broker;
-use coordinator_runtime::coordinators::GroupCoordinator;
 use crate::request::caller::Caller;
-use coordinator_runtime::shares::persister;
-use coordinator_runtime::shares::persister::Ask;
 use authorizer::{Operation, Resource};
 use coordinator_core::Effects;
+use coordinator_runtime::coordinators::GroupCoordinator;
+use coordinator_runtime::shares::persister;
+use coordinator_runtime::shares::persister::Ask;
 use group_coordinator::share::Places;
 use group_coordinator::{Groups, RequestContext};
 use network::Reply;
@@ -49,7 +49,10 @@ async fn ask(
     decide: impl FnOnce(&mut Groups, RequestContext<'_>, &mut Effects<Groups>),
 ) -> Result<group_coordinator::Reply, Refusal> {
     let asked = GroupCoordinator::shard_of(&broker.context.image(), group).and_then(|index| {
-        broker.coordinators.groups.ask(index, |groups, now, ticket, effects| decide(groups, caller.in_group(now, ticket), effects))
+        broker
+            .coordinators
+            .groups
+            .ask(index, |groups, now, ticket, effects| decide(groups, caller.in_group(now, ticket), effects))
     });
     settled(asked).await
 }
@@ -130,8 +133,10 @@ async fn describe_one(
             }
         }
     }
-    let latest =
-        latest::offsets(broker, caller.timers(), &places, |place| summaries.get(&place).is_some_and(is_counted)).await;
+    let latest = latest::offsets(&broker.manager, caller.timers(), &places, |place| {
+        summaries.get(&place).is_some_and(is_counted)
+    })
+    .await;
     let topics = places.into_iter().map(|(topic_id, (name, partitions))| {
         let partitions = partitions.into_iter().map(|index| {
             let place = (topic_id, index);
@@ -308,7 +313,10 @@ pub(crate) async fn forget(
     if let Ok(index) = GroupCoordinator::shard_of(&broker.context.image(), group).map_err(drop)
         && !gone.is_empty()
     {
-        broker.coordinators.groups.step(index, |groups, now, effects| groups.share_forgotten(now, group, &gone, effects));
+        broker
+            .coordinators
+            .groups
+            .step(index, |groups, now, effects| groups.share_forgotten(now, group, &gone, effects));
     }
     outcomes
 }

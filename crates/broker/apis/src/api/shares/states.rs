@@ -1,8 +1,8 @@
 //! The requests of leaders and group coordinators to the share coordinator: Initialize, Read, Write, Delete and
 //! ReadSummary of a ShareGroupState. Each partition of a group has a shard of its own.
 
-use crate::Broker;
 use crate::request::caller::Caller;
+use coordinator_runtime::Coordinators;
 use coordinator_runtime::shares::persister::Ask;
 use coordinator_runtime::shares::persister::ask_here;
 use coordinator_runtime::shares::persister::gone;
@@ -28,7 +28,7 @@ type Outcome = (i16, Option<Cow<'static, str>>, Said);
 /// Asks about each partition, and answers once all shards have. A request that names no group gets an answer that names
 /// nothing, as in Kafka; so does one with a topic without partitions, unless it begins states (see [`whole`]).
 fn answer<T: 'static, R: Response + 'static>(
-    broker: &Broker,
+    coordinators: &Coordinators,
     caller: &Caller,
     group: &str,
     asked: Asked,
@@ -41,7 +41,7 @@ fn answer<T: 'static, R: Response + 'static>(
     let group: Arc<str> = group.into();
     let ask = |topic: Uuid, (partition, ask): (i32, Ask)| {
         let key = Key { group: Arc::clone(&group), topic, partition };
-        (partition, ask_here(&broker.coordinators, &key, &ask))
+        (partition, ask_here(&coordinators, &key, &ask))
     };
     let waiting: Vec<(Uuid, Vec<_>)> = asked
         .into_iter()
@@ -78,7 +78,11 @@ fn whole(asked: impl Iterator<Item = (Uuid, Vec<(i32, Ask)>)>) -> Asked {
     if asked.iter().any(|(_, partitions)| partitions.is_empty()) { Vec::new() } else { asked }
 }
 
-pub(crate) fn initialize(broker: &Broker, caller: &Caller, request: &InitializeShareGroupStateRequest<'_>) -> Reply {
+pub(crate) fn initialize(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    request: &InitializeShareGroupStateRequest<'_>,
+) -> Reply {
     use m::initialize_share_group_state_response as r;
     let asked = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|one| {
@@ -87,7 +91,7 @@ pub(crate) fn initialize(broker: &Broker, caller: &Caller, request: &InitializeS
         (topic.topic_id, partitions.collect())
     });
     answer(
-        broker,
+        coordinators,
         caller,
         &request.group_id,
         asked.collect(),
@@ -106,7 +110,7 @@ pub(crate) fn initialize(broker: &Broker, caller: &Caller, request: &InitializeS
     )
 }
 
-pub fn read(broker: &Broker, caller: &Caller, request: &ReadShareGroupStateRequest<'_>) -> Reply {
+pub(crate) fn read(coordinators: &Coordinators, caller: &Caller, request: &ReadShareGroupStateRequest<'_>) -> Reply {
     use m::read_share_group_state_response as r;
     let asked = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter();
@@ -114,7 +118,7 @@ pub fn read(broker: &Broker, caller: &Caller, request: &ReadShareGroupStateReque
         (topic.topic_id, partitions.collect())
     });
     answer(
-        broker,
+        coordinators,
         caller,
         &request.group_id,
         whole(asked),
@@ -141,7 +145,7 @@ pub fn read(broker: &Broker, caller: &Caller, request: &ReadShareGroupStateReque
     )
 }
 
-pub fn write(broker: &Broker, caller: &Caller, request: &WriteShareGroupStateRequest<'_>) -> Reply {
+pub(crate) fn write(coordinators: &Coordinators, caller: &Caller, request: &WriteShareGroupStateRequest<'_>) -> Reply {
     use m::write_share_group_state_response as r;
     let asked = request.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|one| {
@@ -163,7 +167,7 @@ pub fn write(broker: &Broker, caller: &Caller, request: &WriteShareGroupStateReq
         (topic.topic_id, partitions.collect())
     });
     answer(
-        broker,
+        coordinators,
         caller,
         &request.group_id,
         whole(asked),
@@ -181,14 +185,18 @@ pub fn write(broker: &Broker, caller: &Caller, request: &WriteShareGroupStateReq
     )
 }
 
-pub(crate) fn delete(broker: &Broker, caller: &Caller, request: &DeleteShareGroupStateRequest<'_>) -> Reply {
+pub(crate) fn delete(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    request: &DeleteShareGroupStateRequest<'_>,
+) -> Reply {
     use m::delete_share_group_state_response as r;
     let asked = request
         .topics
         .iter()
         .map(|topic| (topic.topic_id, topic.partitions.iter().map(|one| (one.partition, Ask::Delete)).collect()));
     answer(
-        broker,
+        coordinators,
         caller,
         &request.group_id,
         whole(asked),
@@ -206,14 +214,18 @@ pub(crate) fn delete(broker: &Broker, caller: &Caller, request: &DeleteShareGrou
     )
 }
 
-pub fn summary(broker: &Broker, caller: &Caller, request: &ReadShareGroupStateSummaryRequest<'_>) -> Reply {
+pub(crate) fn summary(
+    coordinators: &Coordinators,
+    caller: &Caller,
+    request: &ReadShareGroupStateSummaryRequest<'_>,
+) -> Reply {
     use m::read_share_group_state_summary_response as r;
     let asked = request
         .topics
         .iter()
         .map(|topic| (topic.topic_id, topic.partitions.iter().map(|one| (one.partition, Ask::Summary)).collect()));
     answer(
-        broker,
+        coordinators,
         caller,
         &request.group_id,
         whole(asked),

@@ -1,16 +1,16 @@
 //! CreatePartitions (KIP-195): more partitions for a topic; never fewer.
 
 use crate::api::ask_controller_for_rest;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
+use node_context::NodeContext;
 use protocol::messages::create_partitions_request::CreatePartitionsRequest;
 use protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use std::borrow::Cow;
 use std::sync::Arc;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: CreatePartitionsRequest<'_>) -> Reply {
+pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: CreatePartitionsRequest<'_>) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
     request.topics.retain(|topic| match caller.check(Operation::Alter, Resource::topic(&topic.name)) {
@@ -26,7 +26,7 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: CreatePartitionsRe
         }
     });
     let (timeout_ms, is_left) = (request.timeout_ms, denied.is_empty() || !request.topics.is_empty());
-    ask_controller_for_rest(broker, caller, timeout_ms, (request, is_left), |_, response| {
+    ask_controller_for_rest(context, caller, timeout_ms, (request, is_left), |_, response| {
         response.results.extend(denied);
     })
 }

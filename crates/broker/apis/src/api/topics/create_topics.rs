@@ -1,19 +1,18 @@
 //! CreateTopics (KIP-4, KIP-195, KIP-525) and the automatic creation that Metadata asks for.
 
 use crate::api::ask_controller_for_rest;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
 use node_context::CREATE_TOPICS_VERSION;
+use node_context::NodeContext;
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::create_topics_response::CreatableTopicResult;
 use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ErrorCode, Refusal};
 
-
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: CreateTopicsRequest<'_>) -> Reply {
+pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: CreateTopicsRequest<'_>) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
     request.topics.retain(|topic| match may_create(caller, &topic.name) {
@@ -29,7 +28,7 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: CreateTopicsReques
         }
     });
     let (timeout_ms, is_left) = (request.timeout_ms, denied.is_empty() || !request.topics.is_empty());
-    ask_controller_for_rest(broker, caller, timeout_ms, (request, is_left), |caller, response| {
+    ask_controller_for_rest(context, caller, timeout_ms, (request, is_left), |caller, response| {
         response.topics.iter_mut().for_each(|topic| hide_configs(caller, topic));
         response.topics.extend(denied);
     })
@@ -63,14 +62,14 @@ pub(crate) struct AutoCreated {
 
 /// Makes the topics that a Metadata request found missing, with the partition count and replication factor that this
 /// broker's file sets. Where it sets none, the controller's defaults apply.
-pub(crate) async fn create_missing(broker: &Arc<Broker>, caller: &Caller, names: &[String]) -> Vec<AutoCreated> {
+pub(crate) async fn create_missing(context: &Arc<NodeContext>, caller: &Caller, names: &[String]) -> Vec<AutoCreated> {
     let (names, denied): (Vec<&String>, Vec<&String>) = names.iter().partition(|name| may_create(caller, name).is_ok());
     let code = ErrorCode::TopicAuthorizationFailed;
     let denied: Vec<_> = denied.into_iter().map(|name| AutoCreated { name: name.clone(), code }).collect();
     if names.is_empty() {
         return denied;
     }
-    let (config, is_set) = (&broker.context.config, |name| broker.context.config.set.contains_key(name));
+    let (config, is_set) = (&context.config, |name| context.config.set.contains_key(name));
     let topics = names.iter().map(|name| CreatableTopic {
         name: Cow::Owned((*name).clone()),
         num_partitions: if is_set("num.partitions") { config.num_partitions } else { -1 },
@@ -79,16 +78,21 @@ pub(crate) async fn create_missing(broker: &Arc<Broker>, caller: &Caller, names:
     });
     let request = CreateTopicsRequest { topics: topics.collect(), ..CreateTopicsRequest::default() };
     let timeout_ms = request.timeout_ms;
-    let created = match crate::api::forwarding::ask_controller(&broker.context, caller, timeout_ms, CREATE_TOPICS_VERSION, &request).await {
-        Ok(response) => response
-            .topics
-            .iter()
-            .map(|topic| AutoCreated {
-                name: topic.name.to_string(),
-                code: ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError),
-            })
-            .collect::<Vec<_>>(),
-        Err(refusal) => names.iter().map(|name| AutoCreated { name: (*name).clone(), code: refusal.code }).collect(),
-    };
+    let created =
+        match crate::api::forwarding::ask_controller(&context, caller, timeout_ms, CREATE_TOPICS_VERSION, &request)
+            .await
+        {
+            Ok(response) => response
+                .topics
+                .iter()
+                .map(|topic| AutoCreated {
+                    name: topic.name.to_string(),
+                    code: ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError),
+                })
+                .collect::<Vec<_>>(),
+            Err(refusal) => {
+                names.iter().map(|name| AutoCreated { name: (*name).clone(), code: refusal.code }).collect()
+            }
+        };
     created.into_iter().chain(denied).collect()
 }

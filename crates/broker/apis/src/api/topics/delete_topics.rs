@@ -1,25 +1,25 @@
 //! DeleteTopics (KIP-516): by name, or by id since version 6.
 
 use crate::api::ask_controller_for_rest;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use metadata::MetadataImage;
 use network::Reply;
+use node_context::NodeContext;
 use protocol::messages::delete_topics_request::DeleteTopicsRequest;
 use protocol::messages::delete_topics_response::DeletableTopicResult;
 use std::borrow::Cow;
 use std::sync::Arc;
 use types::{Refusal, Uuid};
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: DeleteTopicsRequest<'_>) -> Reply {
+pub(crate) fn handle(context: &Arc<NodeContext>, caller: &Caller, request: DeleteTopicsRequest<'_>) -> Reply {
     let mut request = request.into_owned();
     let mut denied = Vec::new();
     // DELETE on the cluster covers all topics. The second call records the decision in the audit log.
     let may_delete_all =
         caller.may(Operation::Delete, Resource::CLUSTER) && caller.check(Operation::Delete, Resource::CLUSTER).is_ok();
     if !may_delete_all {
-        let image = broker.context.image();
+        let image = context.image();
         let mut is_left = |name: Option<&str>, id| match check(caller, &image, name, id) {
             Ok(()) => true,
             Err(result) => {
@@ -32,7 +32,7 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: DeleteTopicsReques
     }
     let (timeout_ms, is_empty) = (request.timeout_ms, request.topics.is_empty() && request.topic_names.is_empty());
     let is_left = denied.is_empty() || !is_empty;
-    ask_controller_for_rest(broker, caller, timeout_ms, (request, is_left), |_, response| {
+    ask_controller_for_rest(context, caller, timeout_ms, (request, is_left), |_, response| {
         response.responses.extend(denied);
     })
 }

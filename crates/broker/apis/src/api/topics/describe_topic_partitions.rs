@@ -17,7 +17,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use types::ErrorCode;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: DescribeTopicPartitionsRequest<'_>) -> Reply {
+pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: DescribeTopicPartitionsRequest<'_>) -> Reply {
     if !has_others(broker) {
         return answer(broker, caller, &request);
     }
@@ -42,7 +42,8 @@ fn answer(broker: &Broker, caller: &Caller, request: &DescribeTopicPartitionsReq
     if from.1 < 0 || (request.cursor.is_some() && !request.topics.is_empty() && !all.contains(&from.0)) {
         return caller.now(&bad_cursor(request));
     }
-    let limit = request.response_partition_limit.clamp(1, broker.context.config.max_request_partition_size_limit.max(1));
+    let limit =
+        request.response_partition_limit.clamp(1, broker.context.config.max_request_partition_size_limit.max(1));
     let mut page =
         Page { left: usize::try_from(limit).unwrap_or(1), response: DescribeTopicPartitionsResponse::default() };
     for name in all.range(from.0.clone()..) {

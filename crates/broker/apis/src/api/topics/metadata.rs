@@ -34,7 +34,7 @@ enum Listed {
     DepartedToo,
 }
 
-pub fn handle(
+pub(crate) fn handle(
     broker: &Arc<Broker>,
     caller: &Caller,
     software: Option<&ClientSoftware>,
@@ -68,8 +68,9 @@ fn answer(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>, 
     let (broker, caller) = (Arc::clone(broker), caller.clone());
     let wanted = Operations::from(request);
     Reply::Later(Box::pin(async move {
-        let created = super::create_topics::create_missing(&broker, &caller, &missing).await;
-        let mut answer = response(&broker, &broker.context.image(), caller.version(), &asked, &listener, listed, &created);
+        let created = super::create_topics::create_missing(&broker.context, &caller, &missing).await;
+        let mut answer =
+            response(&broker, &broker.context.image(), caller.version(), &asked, &listener, listed, &created);
         add_rights(&caller, wanted, &mut answer, denied);
         caller.later(&answer)
     }))
@@ -207,7 +208,8 @@ fn response(
     };
     MetadataResponse {
         brokers: broker
-            .context.endpoints(image, listener, listed == Listed::DepartedToo)
+            .context
+            .endpoints(image, listener, listed == Listed::DepartedToo)
             .into_iter()
             .filter(|endpoint| !endpoint.fenced || broker.departed.is_listed(endpoint.node))
             .map(|endpoint| MetadataResponseBroker {

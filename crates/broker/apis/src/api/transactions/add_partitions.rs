@@ -5,13 +5,13 @@ use super::FENCED_SINCE;
 use super::ask;
 use super::check_id;
 use super::understood;
+use crate::Broker;
 use crate::api::groups::find_coordinator::Kind;
 use crate::api::groups::find_coordinator::ensure_topic;
-use crate::Broker;
-use coordinator_runtime::coordinators::GroupCoordinator;
-use coordinator_runtime::coordinators::Hosted;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::coordinators::GroupCoordinator;
+use coordinator_runtime::coordinators::Hosted;
 use group_coordinator::Groups;
 use network::Reply;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;
@@ -32,7 +32,7 @@ const SEVERAL_SINCE: i16 = 4;
 /// From this version on partitions are added for clients that do not do it themselves.
 const ADDS_SINCE: i16 = 5;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &AddPartitionsToTxnRequest<'_>) -> Reply {
+pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &AddPartitionsToTxnRequest<'_>) -> Reply {
     let version = caller.version();
     let right = if version < SEVERAL_SINCE {
         caller.check(Operation::Write, Resource::transactional_id(&request.v3_and_below_transactional_id))
@@ -118,7 +118,9 @@ async fn outcome(broker: &Broker, client: Option<&Caller>, add: &Add) -> Vec<Err
     if faults.iter().any(Option::is_some) {
         return faults.into_iter().map(|fault| fault.unwrap_or(ErrorCode::OperationNotAttempted)).collect();
     }
-    match ask(&broker.coordinators, &add.id, |all, now, ticket, effects| all.add(now, ticket, add.clone(), effects)).await {
+    match ask(&broker.coordinators, &add.id, |all, now, ticket, effects| all.add(now, ticket, add.clone(), effects))
+        .await
+    {
         Ok(txn_coordinator::Reply::Partitions(codes)) => codes,
         Ok(_) => vec![super::mismatch().code; add.partitions.len()],
         Err(refusal) => vec![refusal.code; add.partitions.len()],

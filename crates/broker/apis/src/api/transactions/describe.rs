@@ -3,9 +3,9 @@
 use super::ask;
 use super::check_id;
 use super::mismatch;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
+use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::describe_transactions_request::DescribeTransactionsRequest;
 use protocol::messages::describe_transactions_response::{DescribeTransactionsResponse, TopicData, TransactionState};
@@ -16,14 +16,18 @@ use std::sync::Arc;
 use txn_coordinator::{Entry, Filter, State, TransactionalId};
 use types::{ErrorCode, ProducerId, Refusal};
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeTransactionsRequest<'_>) -> Reply {
+pub(crate) fn handle(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    request: &DescribeTransactionsRequest<'_>,
+) -> Reply {
     let ids: Vec<String> = request.transactional_ids.iter().map(ToString::to_string).collect();
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Later(Box::pin(async move {
         let mut transaction_states = Vec::with_capacity(ids.len());
         for id in ids {
             let found = match caller.check(Operation::Describe, Resource::transactional_id(&id)) {
-                Ok(()) => describe(&broker, &id).await,
+                Ok(()) => describe(&coordinators, &id).await,
                 Err(refusal) => Err(refusal),
             };
             let state = match found {
@@ -40,9 +44,9 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &DescribeTransacti
     }))
 }
 
-async fn describe(broker: &Broker, id: &str) -> Result<Entry, Refusal> {
+async fn describe(coordinators: &Coordinators, id: &str) -> Result<Entry, Refusal> {
     check_id(id)?;
-    match ask(&broker.coordinators, id, |all, _, ticket, effects| all.describe(ticket, id, effects)).await? {
+    match ask(&coordinators, id, |all, _, ticket, effects| all.describe(ticket, id, effects)).await? {
         txn_coordinator::Reply::Described(Some(entry)) => Ok(*entry),
         txn_coordinator::Reply::Described(None) => {
             Err(Refusal::new(ErrorCode::TransactionalIdNotFound, "no producer has used the transactional id"))
@@ -72,7 +76,11 @@ fn state_of(caller: &Caller, id: String, entry: &Entry) -> TransactionState<'sta
 }
 
 /// ListTransactions: those of every shard of this node.
-pub(crate) fn handle_list(broker: &Arc<Broker>, caller: &Caller, request: &ListTransactionsRequest<'_>) -> Reply {
+pub(crate) fn handle_list(
+    coordinators: &Arc<Coordinators>,
+    caller: &Caller,
+    request: &ListTransactionsRequest<'_>,
+) -> Reply {
     let pattern = match request.transactional_id_pattern.as_deref().filter(|pattern| !pattern.is_empty()) {
         None => None,
         Some(pattern) => match group_coordinator::compile_names(pattern) {
@@ -96,9 +104,10 @@ pub(crate) fn handle_list(broker: &Arc<Broker>, caller: &Caller, request: &ListT
     };
     // A filter of states that do not exist admits nothing.
     let admits_none = filter.states.is_empty() && !request.state_filters.is_empty();
-    let indexes = if admits_none { Vec::new() } else { broker.coordinators.transactions.indexes() };
-    let list =
-        |index| broker.coordinators.transactions.ask(index, |all, now, ticket, effects| all.list(now, ticket, &filter, effects));
+    let indexes = if admits_none { Vec::new() } else { coordinators.transactions.indexes() };
+    let list = |index| {
+        coordinators.transactions.ask(index, |all, now, ticket, effects| all.list(now, ticket, &filter, effects))
+    };
     let answers: Vec<_> = indexes.into_iter().map(list).collect();
     let caller = caller.clone();
     Reply::Later(Box::pin(async move {

@@ -5,10 +5,10 @@ use super::ask_with_spare;
 use super::check_id;
 use super::mismatch;
 use super::understood;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::{Outcome, Transaction};
+use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::messages::end_txn_response::EndTxnResponse;
@@ -20,7 +20,7 @@ use types::{ProducerEpoch, ProducerId, Refusal};
 /// From this version on the client takes its next epoch from the answer.
 const NEXT_EPOCH_SINCE: i16 = 5;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EndTxnRequest<'_>) -> Reply {
+pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &EndTxnRequest<'_>) -> Reply {
     if let Err(refusal) = check_id(&request.transactional_id) {
         return caller.refuse(request, &refusal);
     }
@@ -34,9 +34,9 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EndTxnRequest<'_>
         client_version: if caller.version() >= NEXT_EPOCH_SINCE { 2 } else { 0 },
         spare: None,
     };
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Later(Box::pin(async move {
-        let response = match ended(&broker, &end).await {
+        let response = match ended(&coordinators, &end).await {
             Ok((id, epoch)) => {
                 EndTxnResponse { producer_id: id.0, producer_epoch: epoch.0, ..EndTxnResponse::default() }
             }
@@ -49,8 +49,8 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EndTxnRequest<'_>
     }))
 }
 
-async fn ended(broker: &Broker, end: &End) -> Result<Transaction, Refusal> {
-    let reply = ask_with_spare(&broker.coordinators, &end.id, |transactions, spare, now, ticket, effects| {
+async fn ended(coordinators: &Coordinators, end: &End) -> Result<Transaction, Refusal> {
+    let reply = ask_with_spare(&coordinators, &end.id, |transactions, spare, now, ticket, effects| {
         transactions.end(now, ticket, &End { spare, ..end.clone() }, effects);
     });
     match reply.await? {

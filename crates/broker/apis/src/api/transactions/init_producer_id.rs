@@ -5,10 +5,10 @@ use super::ask_with_spare;
 use super::check_id;
 use super::mismatch;
 use super::understood;
-use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource, ResourceType};
 use coordinator_core::Transaction;
+use coordinator_runtime::Coordinators;
 use network::Reply;
 use protocol::messages::init_producer_id_request::InitProducerIdRequest;
 use protocol::messages::init_producer_id_response::InitProducerIdResponse;
@@ -20,7 +20,7 @@ use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
 /// From this version on clients know PRODUCER_FENCED.
 const FENCED_SINCE: i16 = 4;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &InitProducerIdRequest<'_>) -> Reply {
+pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &InitProducerIdRequest<'_>) -> Reply {
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
         let why = "a producer names both its id and its epoch, or neither (KIP-360)";
         return caller.refuse(request, &Refusal::new(ErrorCode::InvalidRequest, why));
@@ -35,14 +35,14 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &InitProducerIdReq
         },
         None => None,
     };
-    if let (None, Some(id)) = (&transactional, broker.coordinators.producer_ids.next_cached()) {
+    if let (None, Some(id)) = (&transactional, coordinators.producer_ids.next_cached()) {
         return caller.now(&granted((id, ProducerEpoch(0))));
     }
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Later(Box::pin(async move {
         let producer = match &transactional {
-            Some(init) => producer_of(&broker, init).await,
-            None => broker.coordinators.next_producer_id().await.map(|id| (id, ProducerEpoch(0))),
+            Some(init) => producer_of(&coordinators, init).await,
+            None => coordinators.next_producer_id().await.map(|id| (id, ProducerEpoch(0))),
         };
         let response = producer.map(granted).unwrap_or_else(|refusal| {
             let code = understood(refusal.code, caller.version(), FENCED_SINCE);
@@ -71,8 +71,8 @@ fn init(id: &str, request: &InitProducerIdRequest<'_>) -> Init {
     }
 }
 
-async fn producer_of(broker: &Broker, init: &Init) -> Result<Transaction, Refusal> {
-    let reply = ask_with_spare(&broker.coordinators, &init.id, |transactions, spare, now, ticket, effects| {
+async fn producer_of(coordinators: &Coordinators, init: &Init) -> Result<Transaction, Refusal> {
+    let reply = ask_with_spare(&coordinators, &init.id, |transactions, spare, now, ticket, effects| {
         transactions.init(now, ticket, Init { spare, ..init.clone() }, effects);
     });
     match reply.await? {

@@ -3,10 +3,10 @@
 //! they have, so that no record is left open for ever.
 
 use super::ask;
-use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::is_moving;
-use coordinator_runtime::coordinators::TransactionCoordinator;
 use coordinator_core::Transaction;
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::coordinators::TransactionCoordinator;
+use coordinator_runtime::coordinators::is_moving;
 use network::{Address, PeerError};
 use protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,
@@ -38,7 +38,7 @@ pub(crate) struct Joining<'a> {
 }
 
 /// Asks the coordinator, wherever it is, and says what it has said of each partition.
-pub async fn join(coordinators: &Coordinators, joining: &Joining<'_>) -> Vec<ErrorCode> {
+pub(crate) async fn join(coordinators: &Coordinators, joining: &Joining<'_>) -> Vec<ErrorCode> {
     let deadline = Instant::now() + PATIENCE;
     loop {
         let codes = match ask_once(coordinators, joining).await {
@@ -52,9 +52,11 @@ pub async fn join(coordinators: &Coordinators, joining: &Joining<'_>) -> Vec<Err
     }
 }
 
-
 async fn ask_once(coordinators: &Coordinators, joining: &Joining<'_>) -> Result<Vec<ErrorCode>, Refusal> {
-    let (image, topic) = (coordinators.context.image(), <txn_coordinator::Transactions as coordinator_runtime::coordinators::Hosted>::TOPIC);
+    let (image, topic) = (
+        coordinators.context.image(),
+        <txn_coordinator::Transactions as coordinator_runtime::coordinators::Hosted>::TOPIC,
+    );
     let index = TransactionCoordinator::shard_of(&image, joining.id)?;
     let partition = image.topics().by_name(topic).and_then(|topic| topic.partition(index));
     let leader = partition.map_or(NodeId::NONE, |partition| partition.leader);
@@ -68,7 +70,11 @@ async fn ask_once(coordinators: &Coordinators, joining: &Joining<'_>) -> Result<
     };
     let address = Address { host: host.to_owned(), port };
     let request = request(joining);
-    let said = coordinators.context.lanes.transactions.exchange(&address, &request, VERSION, TIMEOUT, |said| codes(joining, &said));
+    let said = coordinators
+        .context
+        .lanes
+        .transactions
+        .exchange(&address, &request, VERSION, TIMEOUT, |said| codes(joining, &said));
     said.await.map_err(|error: PeerError| Refusal::new(ErrorCode::NetworkException, error.to_string()))
 }
 

@@ -1,14 +1,14 @@
 //! WriteTxnMarkers (KIP-98): the coordinator of a transaction, or an operator, ends it in this node's partitions.
 
-use crate::Broker;
-use coordinator_runtime::coordinators::markers::Marker;
-use coordinator_runtime::coordinators::markers::Writing;
-use partition::partition::CommitGroup;
-use partition::partition::Signal;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::{Outcome, TransactionEnd};
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::coordinators::markers::Marker;
+use coordinator_runtime::coordinators::markers::Writing;
 use network::Reply;
+use partition::partition::CommitGroup;
+use partition::partition::Signal;
 use protocol::messages::write_txn_markers_request::{WritableTxnMarker, WriteTxnMarkersRequest};
 use protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult, WriteTxnMarkersResponse,
@@ -20,7 +20,7 @@ use types::{ErrorCode, ProducerEpoch, ProducerId};
 /// How long markers may wait for replicas, ms. Coordinators ask again after that.
 const COMMIT_MS_MAX: i64 = 25_000;
 
-pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &WriteTxnMarkersRequest<'_>) -> Reply {
+pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &WriteTxnMarkersRequest<'_>) -> Reply {
     // Kafka's tool that ends hanging transactions is an operator's.
     if !caller.may(Operation::Alter, Resource::CLUSTER)
         && let Err(refusal) = caller.check(Operation::ClusterAction, Resource::CLUSTER)
@@ -29,13 +29,13 @@ pub fn handle(broker: &Arc<Broker>, caller: &Caller, request: &WriteTxnMarkersRe
     }
     let markers: Vec<Marker> = request.markers.iter().flat_map(markers_of).collect();
     let signal = Arc::new(Signal::default());
-    let mut writing = Writing::begin(&broker.coordinators, &markers, &signal);
+    let mut writing = Writing::begin(&coordinators, &markers, &signal);
     let request = request.clone().into_owned();
-    let (broker, caller) = (Arc::clone(broker), caller.clone());
+    let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Later(Box::pin(async move {
-        let deadline = broker.context.clock.monotonic().plus_millis(COMMIT_MS_MAX);
+        let deadline = coordinators.context.clock.monotonic().plus_millis(COMMIT_MS_MAX);
         while !writing.settle(&signal, &mut CommitGroup::default()) {
-            if !broker.manager.wait(caller.timers(), &signal, deadline).await {
+            if !coordinators.manager.wait(caller.timers(), &signal, deadline).await {
                 break;
             }
         }

@@ -5,15 +5,15 @@ use super::Host;
 use crate::coordinators::Answer;
 use crate::coordinators::Driver;
 use crate::coordinators::Outbox;
-use partition::partition::tests::partition;
-use partition::partition::tests::replace_log;
-use partition::partition::tests::settle;
-use partition::partition::Observer;
-use partition::partition::Partition;
 use coordinator_core::{Effects, Now};
 use group_coordinator::{Groups, Reply, RequestContext, Settings};
 use log_dirs::Committer;
 use metadata::MetadataImage;
+use partition::partition::Observer;
+use partition::partition::Partition;
+use partition::partition::tests::partition;
+use partition::partition::tests::replace_log;
+use partition::partition::tests::settle;
 use partition_log::{Disk, FaultyMemDisk};
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,

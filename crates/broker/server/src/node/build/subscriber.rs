@@ -1,18 +1,18 @@
 //! The parts of a node that follow the metadata, and the order in which they hear of a change.
 
 use super::CoordinatorParts;
-use apis::authentication::Authentication;
 use crate::node::environment::Environment;
-use partition::Partitions;
-use replica_fetcher::Replicas;
+use apis::authentication::Authentication;
+use apis::request::authorization::Authorization;
 use apis::request::departed::Departed;
-use apis::request::authorization::Rights;
 use apis::request::throttle;
 use apis::request::throttle::Throttle;
 use config::NodeConfig;
 use metadata::{Changes, MetadataImage};
 use network::{ConnectionQuotas, QuotaLimits};
+use partition::Partitions;
 use raft_runtime::Subscriber;
+use replica_fetcher::Replicas;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,7 +25,7 @@ const MANY_PARTITIONS: usize = 256;
 #[derive(Clone)]
 pub(super) struct Policies {
     pub(super) quotas: Arc<ConnectionQuotas>,
-    pub(super) rights: Arc<Rights>,
+    pub(super) rights: Arc<Authorization>,
     pub(super) throttle: Arc<Throttle>,
     pub(super) departed: Arc<Departed>,
     replicas: Arc<Replicas>,
@@ -40,7 +40,7 @@ impl Policies {
         authentication: &Arc<Authentication>,
     ) -> Result<Policies, String> {
         let quotas = ConnectionQuotas::new(connection_limits(config, &MetadataImage::default())?);
-        let (rights, throttle) = (Arc::new(Rights::new(config, clock)?), Arc::new(Throttle::new(config)));
+        let (rights, throttle) = (Arc::new(Authorization::new(config, clock)?), Arc::new(Throttle::new(config)));
         let (replicas, authentication) = (Arc::clone(replicas), Arc::clone(authentication));
         let departed = Arc::new(Departed::new(Arc::clone(clock), config.number("broker.session.timeout.ms")));
         Ok(Policies { quotas, rights, throttle, departed, replicas, authentication })

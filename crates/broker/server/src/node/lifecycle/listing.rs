@@ -1,8 +1,8 @@
 //! Keeps a node's controller listed in the metadata. A controller has no heartbeat that would find out that it is not.
 
 use super::TIMEOUT;
-use apis::Broker;
 use crate::node::errands::Errands;
+use apis::Broker;
 use metadata::MetadataVersion;
 use protocol::messages::controller_registration_request::ControllerRegistrationRequest;
 use std::sync::Arc;

@@ -44,12 +44,12 @@ impl Patience {
 
 #[cfg(test)]
 mod tests {
-    use super::Verdict::GiveUp;
-    use super::Verdict::Wait;
-    use super::Verdict::Warn;
     use super::ErrorCode;
     use super::Monotonic;
     use super::Patience;
+    use super::Verdict::GiveUp;
+    use super::Verdict::Wait;
+    use super::Verdict::Warn;
 
     #[test]
     fn a_node_warns_now_and_then_and_gives_up_only_after_an_unbroken_refusal() {

@@ -2,9 +2,9 @@
 //! committed ones would still get, not a difference of offsets.
 
 use apis::Broker;
+use consumer_lag::history::Sum;
 use coordinator_runtime::lag;
 use coordinator_runtime::lag::Place;
-use consumer_lag::history::Sum;
 use group_coordinator::Reading;
 use std::collections::BTreeMap;
 use std::fmt::Display;

@@ -10,8 +10,8 @@
 use super::plan::Plan;
 use super::plan::Target;
 use crate::Broker;
-use partition::partition::Signal;
 use parking_lot::Mutex;
+use partition::partition::Signal;
 use replication::PartitionKey;
 use std::sync::{Arc, Weak};
 use std::time::Duration;

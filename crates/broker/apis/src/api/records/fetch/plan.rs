@@ -1,11 +1,11 @@
 //! The partitions that a Fetch asks for, after its session and its topics' names or ids are resolved.
 
 use crate::Broker;
-use partition::partition::Isolation;
-use partition::partition::Partition;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use metadata::BrokerRegistration;
+use partition::partition::Isolation;
+use partition::partition::Partition;
 use protocol::messages::fetch_request::FetchRequest;
 use replication::{FetchKind, Follower, PartitionKey, PartitionRequest, SessionRequest, SessionTopic};
 use std::sync::Arc;
@@ -94,7 +94,7 @@ impl Plan {
         let of_quota = if follower.is_some() { usize::MAX } else { broker.throttle.answer_bytes_max(caller) };
         let bytes_max =
             usize::try_from(request.max_bytes).unwrap_or(0).min(broker.context.config.fetch_bytes_max).min(of_quota);
-        let mut rights = Rights::new(broker, caller, follower.is_some());
+        let mut rights = Authorization::new(broker, caller, follower.is_some());
         Ok(Plan {
             is_repeated: matches!(kind, FetchKind::Incremental(_)) && request.topics.is_empty(),
             is_replica: matches!(rights.as_replica, Some(Ok(()))),
@@ -159,7 +159,7 @@ fn forgotten(request: &FetchRequest<'_>, uses_ids: bool) -> Vec<PartitionKey> {
 }
 
 /// Whether the caller may read each topic. Partitions of a topic stand together, so it is asked for once.
-struct Rights<'a> {
+struct Authorization<'a> {
     broker: &'a Broker,
     caller: &'a Caller,
     /// A replica may fetch everything, and a client that says it is one nothing (S24).
@@ -167,7 +167,7 @@ struct Rights<'a> {
     last: Option<(SessionTopic, Result<(), Refusal>)>,
 }
 
-impl<'a> Rights<'a> {
+impl<'a> Authorization<'a> {
     fn new(broker: &'a Broker, caller: &'a Caller, is_replica: bool) -> Self {
         let denied = |_| Refusal::new(ErrorCode::TopicAuthorizationFailed, "only brokers fetch as replicas");
         let check = || caller.check(Operation::ClusterAction, Resource::CLUSTER).map_err(denied);

@@ -1,22 +1,22 @@
 //! Builds the answer of a Fetch: what the session has to be told, records as file ranges or, when they are few, as
 //! bytes.
 
-use super::plan::Plan;
-use super::plan::Target;
 use super::Attempt;
 use super::followers;
+use super::plan::Plan;
+use super::plan::Target;
 use crate::Broker;
-use partition::partition::ReadOutcome;
-use network::FileRange;
 use crate::request::caller::Caller;
-use remote_log_runtime as tiers;
 use log_dirs::SegmentFile;
+use network::FileRange;
 use network::Outgoing;
+use partition::partition::ReadOutcome;
 use protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
     PartitionData,
 };
 use protocol::wire::Records;
+use remote_log_runtime as tiers;
 use replication::{Fetched, SessionTopic};
 use std::borrow::Cow;
 use std::collections::BTreeSet;

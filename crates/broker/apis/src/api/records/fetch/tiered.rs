@@ -42,7 +42,11 @@ pub(super) async fn bring(
             left -= bytes_max;
         }
     }
-    let until = broker.context.clock.monotonic().plus_millis(i64::try_from(wait_max(&broker.manager).as_millis()).unwrap_or(i64::MAX));
+    let until = broker
+        .context
+        .clock
+        .monotonic()
+        .plus_millis(i64::try_from(wait_max(&broker.manager).as_millis()).unwrap_or(i64::MAX));
     let mut has_failed = false;
     for (at, reading) in readings {
         let read = match reading {
@@ -81,5 +85,9 @@ fn begin(broker: &Broker, plan: &Plan, at: usize, bytes_max: usize, at_least_one
     let target = &plan.targets[at];
     let partition = Arc::clone(target.partition.as_ref().map_err(Clone::clone)?);
     let (offset, isolation) = (target.offset, plan.isolation);
-    tiers::begin(&broker.manager, broker.tiers.as_ref(), Wanted { partition, offset, bytes_max, at_least_one, isolation })
+    tiers::begin(
+        &broker.manager,
+        broker.tiers.as_ref(),
+        Wanted { partition, offset, bytes_max, at_least_one, isolation },
+    )
 }

@@ -28,15 +28,24 @@ pub(super) fn check(broker: &Broker, caller: &Caller, request: &ProduceRequest<'
         let (partition, parts) = (&target.partition, target.partition.wants_schemas());
         let batch = (parts != (false, false)).then(|| BatchView::parse(bytes).ok()).flatten();
         let rejection = batch.and_then(|(batch, _)| match broker.schemas.get() {
-            Some(schemas) => judged(&batch, schemas.judge(&partition.tp.topic, parts), partition, caller, &mut bytes_left),
-            None => Some(retriable("the topic's records have to name schemas, and this node knows none yet".to_owned())),
+            Some(schemas) => {
+                judged(&batch, schemas.judge(&partition.tp.topic, parts), partition, caller, &mut bytes_left)
+            }
+            None => {
+                Some(retriable("the topic's records have to name schemas, and this node knows none yet".to_owned()))
+            }
         });
         target.schema_error = rejection.map(Box::new);
     }
 }
 
 /// If a batch was rejected, reads the newest schemas and checks again.
-pub(super) async fn check_again(broker: &Broker, caller: &Caller, request: &ProduceRequest<'_>, targets: &mut [Resolved]) {
+pub(super) async fn check_again(
+    broker: &Broker,
+    caller: &Caller,
+    request: &ProduceRequest<'_>,
+    targets: &mut [Resolved],
+) {
     let has_errors = targets.iter().flatten().any(|target| target.schema_error.is_some());
     let Some(schemas) = broker.schemas.get().filter(|_| has_errors) else { return };
     match schemas.catch_up().await {

@@ -1,12 +1,12 @@
 //! Reads the log for a member, and takes what it finds.
 
-use super::tiered::Brought;
 use super::Plan;
 use super::Target;
-use crate::Broker;
+use super::tiered::Brought;
+use coordinator_runtime::Coordinators;
+use coordinator_runtime::shares::Held;
 use partition::partition::ReadOutcome;
 use partition::partition::ReadRequest;
-use coordinator_runtime::shares::Held;
 use partition_log::{Slice, TxnEntry};
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView};
 use remote_storage::Records;
@@ -89,7 +89,7 @@ impl Attempt {
 }
 
 pub(super) struct Taker<'a> {
-    broker: &'a Arc<Broker>,
+    coordinators: &'a Arc<Coordinators>,
     plan: &'a Plan,
     /// Records that were fetched from tiered storage for this request.
     brought: &'a [Brought],
@@ -104,8 +104,8 @@ struct Found {
 }
 
 impl<'a> Taker<'a> {
-    pub(super) fn new(broker: &'a Arc<Broker>, plan: &'a Plan, brought: &'a [Brought]) -> Self {
-        Self { broker, plan, brought, lacks: Cell::new(None) }
+    pub(super) fn new(coordinators: &'a Arc<Coordinators>, plan: &'a Plan, brought: &'a [Brought]) -> Self {
+        Self { coordinators, plan, brought, lacks: Cell::new(None) }
     }
 
     /// Takes records. Before the time `is_over`, none is taken as long as there are fewer bytes than were asked for:
@@ -126,7 +126,7 @@ impl<'a> Taker<'a> {
                 attempt.bytes += taken.source.len();
                 let records: i64 = taken.acquired.iter().map(|taken| taken.last - taken.first + 1).sum();
                 wish.records_max -= records;
-                self.broker.context.metrics.shares.deliveries.add(records.unsigned_abs());
+                self.coordinators.context.metrics.shares.deliveries.add(records.unsigned_abs());
             }
             attempt.outcomes.push(outcome);
             // The turn of this partition must not pass because others have records at hand.
@@ -153,7 +153,7 @@ impl<'a> Taker<'a> {
 
     fn wanted(&self, held: &Held, wish: &Wish) -> Result<Option<(i64, i64)>, Refusal> {
         let limits = &self.plan.settings.limits;
-        let wanted = held.with(&self.broker.coordinators, |share| {
+        let wanted = held.with(&self.coordinators, |share| {
             let wanted = match self.plan.settings.keeps_order {
                 true => share.wanted_in_order(limits, wish.records_max),
                 false => share.wanted(limits, wish.records_max),
@@ -203,12 +203,14 @@ impl<'a> Taker<'a> {
             let found = look(&source, to, &aborted)?;
             let log: Vec<LogBatch> = found.iter().map(|found| found.batch).collect();
             let Some(last) = log.last() else { return Ok(None) };
-            let (now, limits) = (self.broker.context.clock.monotonic(), &self.plan.settings.limits);
+            let (now, limits) = (self.coordinators.context.clock.monotonic(), &self.plan.settings.limits);
             let acquired = if self.plan.settings.keeps_order {
                 let keyed = keyed(&source, &found)?;
-                held.with(&self.broker.coordinators, |share| (share.acquire_in_order(now, limits, wish, &keyed, last.last), false))?
+                held.with(&self.coordinators, |share| {
+                    (share.acquire_in_order(now, limits, wish, &keyed, last.last), false)
+                })?
             } else {
-                held.with(&self.broker.coordinators, |share| (share.acquire(now, limits, wish, from, &log), false))?
+                held.with(&self.coordinators, |share| (share.acquire(now, limits, wish, from, &log), false))?
             };
             let acquired = acquired.unwrap_or_default();
             if !acquired.is_empty() {
@@ -226,7 +228,7 @@ impl<'a> Taker<'a> {
     fn follow_log_start(&self, held: &Held, from: i64) -> Result<bool, Refusal> {
         let start = held.partition.earliest(held.epoch)?.offset;
         // `from` can also be past the log's end. Waking the waiters then would make this request spin.
-        held.with(&self.broker.coordinators, |share| (share.begin_at(start), start > from))?;
+        held.with(&self.coordinators, |share| (share.begin_at(start), start > from))?;
         Ok(start > from)
     }
 

@@ -1,22 +1,22 @@
 //! Builds the answer of a ShareFetch: records as file ranges or, when they are few, as bytes, and what became of the
 //! acknowledgements.
 
+use super::Plan;
+use super::message;
 use super::read::Attempt;
 use super::read::Source;
 use super::read::Taken;
-use super::Plan;
-use super::message;
 use crate::api::shares::acknowledged::Told;
-use crate::Broker;
-use network::FileRange;
 use crate::request::caller::Caller;
-use remote_log_runtime as tiers;
 use log_dirs::SegmentFile;
+use network::FileRange;
 use network::Outgoing;
+use node_context::NodeContext;
 use protocol::messages::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchResponse, ShareFetchableTopicResponse,
 };
 use protocol::wire::Records;
+use remote_log_runtime as tiers;
 use share_coordinator::sessions::Place;
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -27,7 +27,7 @@ use types::{ErrorCode, Refusal};
 const COPY_MAX: usize = 8 * 1024;
 
 pub(super) fn encode(
-    broker: &Broker,
+    context: &NodeContext,
     caller: &Caller,
     plan: &Plan,
     attempt: Attempt,
@@ -55,7 +55,7 @@ pub(super) fn encode(
                 }
                 fill(&mut data, taken, &mut files)?;
             }
-            Err(refusal) => refuse(broker, &mut data, target.place, &refusal, &mut leaders),
+            Err(refusal) => refuse(context, &mut data, target.place, &refusal, &mut leaders),
         }
         acknowledge(&mut data, said);
         push(&mut response, target.place, data);
@@ -65,7 +65,7 @@ pub(super) fn encode(
         acknowledge(&mut data, Some(said));
         push(&mut response, place, data);
     }
-    let endpoints = broker.context.endpoints_of(caller.listener(), &leaders).into_iter().map(|endpoint| NodeEndpoint {
+    let endpoints = context.endpoints_of(caller.listener(), &leaders).into_iter().map(|endpoint| NodeEndpoint {
         node_id: endpoint.node.0,
         host: Cow::Owned(endpoint.host),
         port: endpoint.port,
@@ -73,7 +73,7 @@ pub(super) fn encode(
         ..NodeEndpoint::default()
     });
     response.node_endpoints = endpoints.collect();
-    broker.context.metrics.fetched_bytes.add(bytes);
+    context.metrics.fetched_bytes.add(bytes);
     caller.encode(&response, files)
 }
 
@@ -131,7 +131,7 @@ fn fill(data: &mut PartitionData<'static>, taken: Taken, files: &mut Vec<FileRan
 }
 
 fn refuse(
-    broker: &Broker,
+    context: &NodeContext,
     data: &mut PartitionData<'static>,
     place: Place,
     refusal: &Refusal,
@@ -143,7 +143,7 @@ fn refuse(
     data.error_code = code.code();
     data.error_message = message(refusal);
     if matches!(refusal.code, ErrorCode::NotLeaderOrFollower | ErrorCode::FencedLeaderEpoch)
-        && let Some((leader, epoch)) = broker.context.leader_of(place.0, "", place.1)
+        && let Some((leader, epoch)) = context.leader_of(place.0, "", place.1)
     {
         data.current_leader =
             LeaderIdAndEpoch { leader_id: leader.0, leader_epoch: epoch.0, ..LeaderIdAndEpoch::default() };

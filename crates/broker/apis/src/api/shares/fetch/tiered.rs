@@ -52,5 +52,9 @@ fn begin(
     let partition = Arc::clone(&target.held.as_ref().map_err(Clone::clone)?.partition);
     let (offset, bytes_max) = (Offset(from), plan.bytes_max.min(BYTES_MAX));
     let isolation = plan.settings.isolation;
-    tiers::begin(&broker.manager, broker.tiers.as_ref(), Wanted { partition, offset, bytes_max, at_least_one: true, isolation })
+    tiers::begin(
+        &broker.manager,
+        broker.tiers.as_ref(),
+        Wanted { partition, offset, bytes_max, at_least_one: true, isolation },
+    )
 }

@@ -1,11 +1,11 @@
 //! Where partitions end, on this node and on others: what a share group has left to read counts up to there.
 
-use crate::Broker;
-use partition::partition::Isolation;
 use crate::request::commits::Commits;
-use network::Timers;
 use group_coordinator::share::Places;
 use network::PeerError;
+use network::Timers;
+use partition::ReplicaManager;
+use partition::partition::Isolation;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use share_coordinator::sessions::Place;
 use std::borrow::Cow;
@@ -23,7 +23,7 @@ type Ends = BTreeMap<Place, Result<i64, ErrorCode>>;
 
 /// Where the partitions end that `is_asked` for. Like ListOffsets, it waits for what acks=1 has confirmed.
 pub(super) async fn offsets(
-    broker: &Broker,
+    manager: &ReplicaManager,
     timers: &Timers,
     places: &Places,
     is_asked: impl Fn(Place) -> bool,
@@ -32,9 +32,9 @@ pub(super) async fn offsets(
     let (mut ends, mut others) = (Ends::new(), BTreeMap::<NodeId, Vec<(Place, &str)>>::new());
     for (topic, (name, partitions)) in places {
         for place in partitions.iter().map(|index| (*topic, *index)).filter(|place| is_asked(*place)) {
-            match broker.context.leader_of(place.0, "", place.1) {
-                Some((leader, _)) if leader == broker.context.node_id => {
-                    let found = broker.manager.partition_by_id(place.0, place.1);
+            match manager.context.leader_of(place.0, "", place.1) {
+                Some((leader, _)) if leader == manager.context.node_id => {
+                    let found = manager.partition_by_id(place.0, place.1);
                     found.iter().for_each(|here| commits.add(Arc::clone(here)));
                     own.push((place, found));
                 }
@@ -45,7 +45,7 @@ pub(super) async fn offsets(
             }
         }
     }
-    commits.wait(broker, timers).await;
+    commits.wait(manager, timers).await;
     for (place, found) in own {
         let found = found.and_then(|here| {
             commits.check(&here)?;
@@ -54,7 +54,7 @@ pub(super) async fn offsets(
         ends.insert(place, found.map(|found| found.offset).map_err(|refusal| refusal.code));
     }
     for (leader, places) in others {
-        if let Err(error) = ask(broker, leader, &places, &mut ends).await {
+        if let Err(error) = ask(manager, leader, &places, &mut ends).await {
             tracing::debug!(%leader, %error, "the lag of share groups is not known: the leader does not answer");
         }
         for (place, _) in places {
@@ -64,8 +64,13 @@ pub(super) async fn offsets(
     ends
 }
 
-async fn ask(broker: &Broker, leader: NodeId, places: &[(Place, &str)], ends: &mut Ends) -> Result<(), PeerError> {
-    let address = broker.context.address_of(leader).ok_or(PeerError::Gone)?;
+async fn ask(
+    manager: &ReplicaManager,
+    leader: NodeId,
+    places: &[(Place, &str)],
+    ends: &mut Ends,
+) -> Result<(), PeerError> {
+    let address = manager.context.address_of(leader).ok_or(PeerError::Gone)?;
     let (mut topics, mut ids) = (BTreeMap::<&str, Vec<ListOffsetsPartition>>::new(), BTreeMap::<&str, Uuid>::new());
     for ((id, index), name) in places {
         let asked = ListOffsetsPartition { partition_index: *index, timestamp: LATEST, ..Default::default() };
@@ -78,7 +83,7 @@ async fn ask(broker: &Broker, leader: NodeId, places: &[(Place, &str)], ends: &m
         ..ListOffsetsTopic::default()
     });
     let request = ListOffsetsRequest { replica_id: -1, topics: topics.collect(), ..ListOffsetsRequest::default() };
-    let told = broker.context.lanes.observation.exchange(&address, &request, VERSION, TIMEOUT, |response| {
+    let told = manager.context.lanes.observation.exchange(&address, &request, VERSION, TIMEOUT, |response| {
         for topic in response.topics {
             let Some(id) = ids.get(&*topic.name) else { continue };
             for one in topic.partitions {
