@@ -3,7 +3,6 @@
 //! An import is a path that starts at the crate root, with `crate::` or with enough `super::`. A name that the root
 //! re-exports counts for the module that defines it. Items that the root defines itself, and test code, do not count.
 
-use super::lengths::is_test;
 use super::{Finding, SourceFile, rust};
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,7 +12,7 @@ type Graph<'a> = BTreeMap<&'a str, BTreeSet<String>>;
 /// Checks every crate under `crates/`.
 pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
     let mut crates: BTreeMap<&str, Vec<(&str, String)>> = BTreeMap::new();
-    for file in files.iter().filter(|file| file.path.starts_with("crates/") && !is_test(&file.path)) {
+    for file in files.iter().filter(|file| file.path.starts_with("crates/") && !is_test_support(&file.path)) {
         if let Some((name, path)) = file.path.strip_suffix(".rs").and_then(|path| path.split_once("/src/")) {
             crates.entry(name).or_default().push((path, without_tests(&file.text)));
         }
@@ -31,6 +30,11 @@ pub(super) fn check(files: &[SourceFile]) -> Vec<Finding> {
         }
     }
     findings
+}
+
+/// Returns whether a file holds tests or their fixtures, such as `tests.rs`, `tests/x.rs` or `testing.rs`.
+fn is_test_support(path: &str) -> bool {
+    path.split_once("/src/").is_some_and(|(_, inner)| inner.split('/').any(|part| part.starts_with("test")))
 }
 
 fn without_tests(text: &str) -> String {

@@ -10,6 +10,7 @@ pub(crate) mod commits;
 pub mod departed;
 pub(crate) mod leadership;
 pub mod liveness;
+pub(crate) mod login;
 pub mod pushed;
 pub mod schemas;
 pub mod session;

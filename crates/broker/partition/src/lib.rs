@@ -20,7 +20,7 @@ use config::{Durability, NodeConfig, TopicConfig};
 use log_dirs::LogDirHandle;
 use metadata::{Changes, MetadataImage, PartitionRegistration, TopicImage};
 use moves::Moves;
-use opening::Missing;
+use placement::{Missing};
 use parking_lot::{Mutex, RwLock};
 use partition_log::LogConfig;
 use removal::Renamed;

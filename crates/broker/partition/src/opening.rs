@@ -3,6 +3,7 @@
 //! New ones are made a group at a time, on the thread that publishes the metadata. It syncs once for the whole group:
 //! no commit of another topic has to, and the file system never has much to write down at once.
 
+use crate::placement::{Missing};
 use super::Partitions;
 use super::Settings;
 use super::partition::Partition;
@@ -19,14 +20,6 @@ use types::{Offset, TopicPartition, Uuid};
 /// Partitions that are opened before the first of them is served: new ones share their syncs. Each costs some hundred
 /// bytes meanwhile, and what the file system writes down for it, which others wait for.
 const OPENED_AT_ONCE: usize = 512;
-
-/// A partition that the metadata gives this node, and that is not open yet.
-pub(super) struct Missing<'i> {
-    pub(super) tp: TopicPartition,
-    pub(super) id: Uuid,
-    pub(super) registration: &'i PartitionRegistration,
-    pub(super) settings: Settings,
-}
 
 /// A partition's log, before it is served.
 struct Opened {

@@ -615,5 +615,7 @@ impl Commit for Partition {
     }
 }
 
+#[cfg(any(test, feature = "test-support"))]
+pub mod testing;
 #[cfg(test)]
-pub mod tests;
+mod tests;

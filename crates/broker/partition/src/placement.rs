@@ -15,9 +15,9 @@
 //! There is one exception, for a disk that was replaced (R47). A replica that nobody counts on any more is made anew,
 //! and copies the records of its leader ([`Partitions::may_copy_anew`]).
 
+use crate::Settings;
 use super::Found;
 use super::Left;
-use super::Missing;
 use super::Partitions;
 use controller::VersionedRecord;
 use log_dirs::LogDirHandle;
@@ -231,3 +231,12 @@ pub(super) fn tell_away(away: &[(TopicPartition, Away)]) {
         );
     }
 }
+
+/// A partition that the metadata gives this node, and that is not open yet.
+pub(crate) struct Missing<'i> {
+    pub(crate) tp: TopicPartition,
+    pub(crate) id: Uuid,
+    pub(crate) registration: &'i PartitionRegistration,
+    pub(crate) settings: Settings,
+}
+

@@ -1,5 +1,6 @@
 //! One file a command.
 
+pub(crate) mod args;
 pub(crate) mod acl;
 pub(crate) mod bench;
 pub(crate) mod cluster;
@@ -23,7 +24,7 @@ pub(crate) mod token;
 pub(crate) mod topic;
 pub(crate) mod transaction;
 
-use crate::args::{Args, Command};
+use crate::cmd::args::{Args, Command};
 use cli_common::output::Failure;
 use cli_common::runtime::client_command;
 use std::ffi::OsString;

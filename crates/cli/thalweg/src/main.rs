@@ -1,6 +1,5 @@
 //! The `thalweg` executable. It parses arguments and prints results; the work is done by the library crates.
 
-mod args;
 mod cmd;
 mod habits;
 mod names;

@@ -3,7 +3,11 @@
 //! A lane is a set of connections of its own, one a broker: brokers answer a connection's requests one after another,
 //! so a fetch that waits for records must not stand before anything else.
 
-use crate::consumer::{Members, QuietNodes};
+pub(crate) mod members;
+pub(crate) mod quiet;
+
+use crate::client::members::{Members};
+use crate::client::quiet::{QuietNodes};
 use crate::error::{Advertised, Error};
 use crate::metadata::{BrokerNode, ClusterMetadata, TopicMetadata};
 use network::{Channel, ChannelError, ChannelOptions, ResponseFrame};

@@ -4,28 +4,24 @@
 //! out, so that the network works while the reader does. Records are borrowed from the response; nothing is copied but
 //! what a codec unpacks. Fetches are sessionless: right for tens of partitions, wasteful for thousands.
 
-mod assignor;
-mod group;
-mod members;
-mod membership;
+pub(crate) mod idle_wait;
+pub(crate) mod assignor;
+pub(crate) mod membership;
 mod offsets;
-mod quiet;
 mod records;
 mod streams_membership;
 
+use crate::fetch_types::{Isolation, Key};
 use crate::client::{BACKOFF, Client, Lane, OwnLane};
 use crate::error::Error;
 pub use assignor::{Assignment, Assignor, Subscription};
-pub use group::{GroupConsumer, GroupOptions, Polled};
-pub(crate) use members::Members;
 pub use membership::{GroupMetadata, Membership, MembershipOptions};
 use network::ResponseFrame;
 pub(crate) use offsets::{EARLIEST, LATEST};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::fetch_response::PartitionData;
 use protocol::wire::Records;
-pub(crate) use quiet::QuietNodes;
-use quiet::Wait;
+use crate::consumer::idle_wait::{Wait};
 pub use records::PartitionRecords;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -37,16 +33,6 @@ use types::{ErrorCode, Uuid};
 
 /// The longest wait for an answer, after which all is asked for again.
 const WAIT_MAX: Duration = Duration::from_secs(300);
-
-/// Which records a reader sees.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub enum Isolation {
-    /// All up to the high watermark.
-    #[default]
-    ReadUncommitted,
-    /// None of an open or aborted transaction.
-    ReadCommitted,
-}
 
 /// The reaction to a position that does not exist (any more).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -143,8 +129,6 @@ struct FetchState {
     generation: u64,
     leader: (Uuid, i32),
 }
-
-type Key = (Arc<str>, i32);
 
 /// A fetch that came back.
 struct Fetched {
@@ -512,7 +496,7 @@ impl Consumer {
 }
 
 /// Partitions as a Fetch names them, and the names of its topics by their ids.
-fn fetch_topics(
+pub(crate) fn fetch_topics(
     client: &Client,
     positions: &BTreeMap<Key, i64>,
     partition_bytes: i32,
@@ -555,7 +539,7 @@ fn rotate(topics: &mut [FetchTopic<'_>], turn: usize) {
     }
 }
 
-fn fetch_request(options: &ConsumerOptions, topics: Vec<FetchTopic<'static>>, wait: Duration) -> FetchRequest<'static> {
+pub(crate) fn fetch_request(options: &ConsumerOptions, topics: Vec<FetchTopic<'static>>, wait: Duration) -> FetchRequest<'static> {
     FetchRequest {
         max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
         min_bytes: options.min_bytes,
@@ -568,7 +552,7 @@ fn fetch_request(options: &ConsumerOptions, topics: Vec<FetchTopic<'static>>, wa
     }
 }
 
-async fn fetch(
+pub(crate) async fn fetch(
     client: &Client,
     lane: Lane,
     node: i32,

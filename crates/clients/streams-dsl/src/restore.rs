@@ -3,40 +3,15 @@
 //! The changelogs are Kafka Streams', so a store of an application in Java can be restored, too. Their changes come in
 //! the order in which they were made, and one that is read twice does no harm.
 
+use crate::runtime::changelog_form::{logged};
+use crate::runtime::changelog_form::{Form, InChangelog};
 use crate::datum::Undecodable;
-use crate::graph::StoreSpec;
-use crate::state::{Segments, parts, version, version_of};
+use crate::runtime::graph::{StoreSpec};
+use crate::runtime::state::{Segments, parts, version, version_of};
 use crate::store::Rows;
-use crate::suppress;
+use crate::operators::{suppress};
 use crate::window::split;
 use types::Timestamp;
-
-/// How a store's rows follow from its changelog.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum Form {
-    /// The value after the record's time.
-    Timed,
-    /// As it stands there.
-    Plain,
-    /// A version at the record's time.
-    Versions {
-        seen: usize,
-    },
-    Segments(Segments, InChangelog),
-    /// Changes that are held back.
-    HeldBack,
-}
-
-/// The numbers after a key in a changelog, and how the value is kept.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum InChangelog {
-    /// Start and a number that is 0. The value is kept after the record's time.
-    Windows,
-    /// End and start.
-    Sessions,
-    /// Time and number; the clock has the last number.
-    Events { number: usize },
-}
 
 /// Takes a record of the changelog.
 pub(crate) fn restore(
@@ -88,16 +63,3 @@ fn put(rows: &mut Rows, key: &[u8], value: Option<&[u8]>, before: &[u8]) {
     }
 }
 
-/// A row as it stands in the changelog, where it is that of a table.
-pub(crate) fn logged<'r>(spec: &StoreSpec, row: &[u8], value: Option<&'r [u8]>) -> (Vec<u8>, Option<&'r [u8]>) {
-    let after_time = |value: &'r [u8]| &value[8..];
-    match spec.form {
-        Form::Timed => (row.to_vec(), value.map(after_time)),
-        Form::Segments(_, form) => {
-            let (key, time, rest) = parts(row);
-            let key = [key, &time.to_be_bytes(), rest].concat();
-            (key, if matches!(form, InChangelog::Windows) { value.map(after_time) } else { value })
-        }
-        Form::Plain | Form::Versions { .. } | Form::HeldBack => (row.to_vec(), value),
-    }
-}

@@ -3,7 +3,6 @@
 //! Most stores are only read by key, so a row costs one hash and no allocation. The keys are sorted when a range is
 //! first asked for, and are kept sorted from then on. The order of the hash table never shows.
 
-use crate::store::Bytes;
 use foldhash::fast::RandomState;
 use hashbrown::HashTable;
 use std::collections::BTreeSet;
@@ -169,6 +168,10 @@ fn overwrite(buffer: &mut [u8], start: usize, parts: Option<&[&[u8]]>) -> bool {
     }
     true
 }
+
+
+/// A key or value in memory. Most are so short that they stand beside each other, and a search follows no pointers.
+pub type Bytes = smallvec::SmallVec<[u8; 32]>;
 
 #[cfg(test)]
 mod tests {

@@ -4,14 +4,12 @@
 //! [`StateStore`] as one piece, with the changelog's offset; an abort forgets them. So a store never holds what was not
 //! committed, and may lag behind its changelog.
 
+use crate::row_map::{Bytes};
 use crate::row_map::RowMap;
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Bound;
 use types::Offset;
-
-/// A key or value in memory. Most are so short that they stand beside each other, and a search follows no pointers.
-pub type Bytes = smallvec::SmallVec<[u8; 32]>;
 
 /// A row: key and value.
 pub type Row = (Vec<u8>, Vec<u8>);

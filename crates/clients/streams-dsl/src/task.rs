@@ -4,42 +4,24 @@
 //! clock and no topic, and keeps nothing outside its stores and clocks. So an application may run many of them, commit
 //! them together, and after an abort go on from the last commit.
 
+use crate::runtime::context::{STREAM_TIME};
+use crate::fault::{Fault};
 use crate::Topology;
-use crate::cache::{Cache, tell_all};
-use crate::context::{Context, Origin, Slot};
+use crate::runtime::cache::{Cache, tell_all};
+use crate::runtime::context::{Context, Origin, Slot};
 use crate::datum::Undecodable;
-use crate::graph::{Role, Scheduled};
+use crate::runtime::graph::{Role, Scheduled};
 use crate::output::Output;
-use crate::processor::{Punctuation, PunctuationType};
+use crate::runtime::context::{Punctuation};
+use crate::runtime::context::{PunctuationType};
 use crate::restore::restore;
-use crate::source::{Incoming, Source};
+use crate::runtime::source::{Incoming, Source};
 use crate::store::{Rows, StateStore};
-use crate::suppress;
+use crate::operators::{suppress};
 use crate::window::TIMESTAMP_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{Offset, PartitionId, Timestamp};
-
-/// Why a task cannot go on with a record.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-pub enum Fault {
-    /// The record's bytes are not of the types that the topology reads. Nothing was changed; the record may be left
-    /// out.
-    #[error("a record cannot be read: {0}")]
-    Record(Undecodable),
-    /// A stored row cannot be read. The type's form has changed since it was written, or the store is damaged.
-    #[error(
-        "a stored row cannot be read: {0}; if the type has changed, reset the application or give the store another name"
-    )]
-    Row(Undecodable),
-    /// Something that is needed to read the record, such as its schema, cannot be had now. Nothing was changed, and the
-    /// record must not be left out.
-    #[error("a record cannot be read now: {0}")]
-    Unavailable(String),
-    /// A result cannot be written. Nothing was changed.
-    #[error("a result cannot be written: {0}")]
-    Result(String),
-}
 
 /// The stores of a topology's global tables, which every task reads.
 pub struct GlobalStores {
@@ -102,9 +84,6 @@ pub struct Task {
     dropped: u64,
     committed_dropped: u64,
 }
-
-/// The clock that has the greatest timestamp that a task has taken in.
-pub(crate) const STREAM_TIME: usize = 0;
 
 impl Task {
     /// The task of a sub-topology and a partition number. `open` opens the store of a name. `clocks` are those that

@@ -1,6 +1,7 @@
 //! How a topology lies on the topics of a cluster: how many partitions its own topics have, how they are configured,
 //! and which tasks follow. Pure; the numbers and configs are those of Kafka Streams.
 
+use crate::task_id::{TaskId};
 use crate::error::Error;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,22 +11,6 @@ use streams_dsl::{StoreKind, Subtopology, Topology};
 /// Kafka Streams keeps the changelogs of windows for this much longer than the windows
 /// (`windowstore.changelog.additional.retention.ms`).
 const ADDITIONAL_RETENTION_MS: i64 = 24 * 60 * 60 * 1000;
-
-/// A partition number of a sub-topology.
-#[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub struct TaskId {
-    /// The number of the sub-topology.
-    pub subtopology: usize,
-    /// The partition that it reads of each of its topics.
-    pub partition: i32,
-}
-
-/// As Kafka Streams writes it: `0_3`.
-impl fmt::Display for TaskId {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "{}_{}", self.subtopology, self.partition)
-    }
-}
 
 /// A topic that is made for the application.
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -10,13 +10,12 @@
 //! A running application draws no random numbers, so that a simulation follows from its seed: its `select!`s, also
 //! those in the client, are `biased`.
 
+mod task_id;
 mod active_task;
 mod app;
 mod assignor;
 mod dead_letters;
 mod error;
-mod globals;
-mod handle;
 mod home;
 mod json;
 mod layout;
@@ -25,7 +24,6 @@ mod metrics;
 mod offset_metadata;
 mod options;
 mod patterns;
-mod questions;
 mod state_dir;
 mod stores;
 mod table_copy;
@@ -37,10 +35,10 @@ mod worker;
 pub use app::App;
 pub use dead_letters::Fate;
 pub use error::Error;
-pub use handle::Handle;
+pub use worker::handle::Handle;
 pub use home::Home;
 pub use json::Json;
-pub use layout::TaskId;
+pub use task_id::{TaskId};
 pub use metrics::Metrics;
 pub use options::{GroupProtocol, Guarantee, Options, StateOn};
 pub use streams_dsl as dsl;

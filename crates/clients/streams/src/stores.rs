@@ -11,7 +11,7 @@ mod shared;
 
 use crate::assignor::Stored;
 use crate::error::Error;
-use crate::layout::TaskId;
+use crate::task_id::{TaskId};
 use crate::memory::Memory;
 pub(crate) use disk::Files;
 use disk::{Disk, OpenStore};

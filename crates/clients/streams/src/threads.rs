@@ -5,7 +5,8 @@
 
 use crate::error::Error;
 use crate::worker::{Shared, Worker, stopped};
-use crate::{globals, questions};
+use crate::worker::{globals};
+use crate::worker::{questions};
 use client::Client;
 use std::sync::Arc;
 use std::thread::JoinHandle;

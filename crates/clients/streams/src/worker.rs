@@ -4,6 +4,9 @@
 //! shares the tasks out anew. After an error that others have caused, it forgets what was not committed and joins
 //! again. So every path goes through [`Worker::open`], which reads from the group and the changelogs how things stand.
 
+pub(crate) mod handle;
+pub(crate) mod questions;
+pub(crate) mod globals;
 mod commit;
 mod failures;
 mod open;
@@ -15,11 +18,12 @@ mod streams_group;
 use crate::active_task::ActiveTask;
 use crate::assignor::{TaskAssignor, Told};
 use crate::error::Error;
-use crate::globals::Globals;
-use crate::layout::{Layout, TaskId};
+use crate::worker::globals::{Globals};
+use crate::layout::{Layout};
+use crate::task_id::{TaskId};
 use crate::metrics::Counters;
 use crate::options::Options;
-use crate::questions::Questions;
+use crate::worker::questions::{Questions};
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
 use crate::time;

@@ -25,7 +25,7 @@ mod topic;
 mod topic_config;
 mod values;
 
-pub use client_metrics::client_patterns;
+pub use rules::{client_patterns};
 pub use describe::{
     ConfigEntry, ConfigSource, Overrides, Synonym, describe_broker, describe_client_metrics, describe_group,
     describe_topic,

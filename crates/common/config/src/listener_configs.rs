@@ -3,9 +3,9 @@
 //!
 //! Kafka also takes others with such a prefix, shows them as in force, and never heeds them. Here they are refused.
 
+use crate::row::Kind;
 use crate::list::words;
 use crate::listeners::Listener;
-use crate::node_config::check_protection;
 use crate::node_row;
 use crate::properties::Properties;
 use crate::row::{Honoured, Row};
@@ -93,3 +93,32 @@ fn check(key: &str, value: &str, listeners: &[String]) -> Result<String, String>
 pub(crate) fn lookup_key(prefix: &str, name: &str) -> String {
     format!("{}.{name}", prefix.to_ascii_lowercase())
 }
+
+/// Refuses a protection that the node does not have.
+pub(crate) fn check_protection(key: &str, row: &Row, value: &str) -> Result<(), String> {
+    let value = value.trim();
+    let is_kafkas = value.starts_with("org.apache.kafka.");
+    let is_known =
+        KNOWN_CLASSES.iter().any(|(config, class)| *config == row.name && is_kafkas && value.ends_with(class));
+    if value.is_empty() || Some(value) == row.default || value == "none" || is_known {
+        return Ok(());
+    }
+    if row.kind == Kind::Class {
+        return Err(format!(
+            "{key} names {value}: this node loads no Java classes, and would run without what it does"
+        ));
+    }
+    Err(format!("{key} protects the cluster, and this version does not honour it yet: it refuses to run without"))
+}
+
+
+/// Java classes by the ends of their names that do what this node does anyway.
+pub(crate) const KNOWN_CLASSES: &[(&str, &str)] = &[
+    ("sasl.client.callback.handler.class", ".SaslClientCallbackHandler"),
+    ("sasl.login.callback.handler.class", ".OAuthBearerLoginCallbackHandler"),
+    ("sasl.login.class", ".DefaultLogin"),
+    ("sasl.oauthbearer.jwt.validator.class", ".BrokerJwtValidator"),
+    ("sasl.server.callback.handler.class", ".OAuthBearerValidatorCallbackHandler"),
+    ("sasl.server.callback.handler.class", ".PlainServerCallbackHandler"),
+];
+

@@ -1,5 +1,7 @@
 //! A node's configuration, typed: what `server.properties` says, checked as a whole.
 
+use crate::listener_configs::{KNOWN_CLASSES};
+use crate::listener_configs::{check_protection};
 use crate::list::{has_gap, words};
 use crate::listener_configs::{self, ListenerConfigs, lookup_key};
 use crate::listeners::{Endpoint, Listener, SecurityProtocol, listeners, protocol_of};
@@ -248,16 +250,6 @@ pub fn broker_rows() -> &'static [Row] {
 /// Prefixes under which listeners, plug-ins and client settings have configs of their own.
 const PREFIXES: &[&str] = &["listener.name.", "ssl.", "sasl.", "metric.", "confluent."];
 
-/// Java classes by the ends of their names that do what this node does anyway.
-const KNOWN_CLASSES: &[(&str, &str)] = &[
-    ("sasl.client.callback.handler.class", ".SaslClientCallbackHandler"),
-    ("sasl.login.callback.handler.class", ".OAuthBearerLoginCallbackHandler"),
-    ("sasl.login.class", ".DefaultLogin"),
-    ("sasl.oauthbearer.jwt.validator.class", ".BrokerJwtValidator"),
-    ("sasl.server.callback.handler.class", ".OAuthBearerValidatorCallbackHandler"),
-    ("sasl.server.callback.handler.class", ".PlainServerCallbackHandler"),
-];
-
 fn check_one(key: &str, value: &str, errors: &mut Vec<String>, warnings: &mut Vec<Warning>) {
     let Some(row) = node_row(key) else {
         if !PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
@@ -274,23 +266,6 @@ fn check_one(key: &str, value: &str, errors: &mut Vec<String>, warnings: &mut Ve
         Honoured::NotYet if Some(value.trim()) == row.default => {}
         Honoured::NotYet => warnings.push(Warning(format!("{key} is not honoured yet: it has no effect"))),
     }
-}
-
-/// Refuses a protection that the node does not have.
-pub(crate) fn check_protection(key: &str, row: &Row, value: &str) -> Result<(), String> {
-    let value = value.trim();
-    let is_kafkas = value.starts_with("org.apache.kafka.");
-    let is_known =
-        KNOWN_CLASSES.iter().any(|(config, class)| *config == row.name && is_kafkas && value.ends_with(class));
-    if value.is_empty() || Some(value) == row.default || value == "none" || is_known {
-        return Ok(());
-    }
-    if row.kind == Kind::Class {
-        return Err(format!(
-            "{key} names {value}: this node loads no Java classes, and would run without what it does"
-        ));
-    }
-    Err(format!("{key} protects the cluster, and this version does not honour it yet: it refuses to run without"))
 }
 
 fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<String>> {

@@ -1,6 +1,7 @@
 //! Rules of single configs that the notation of a row cannot say. Each is Kafka's own validator of that config.
 
-use crate::client_metrics::client_patterns;
+use regex::RegexBuilder;
+use regex::Regex;
 use crate::list::{each_once, words};
 
 /// The assignors of consumer groups by their names, and by those of Kafka's classes.
@@ -111,6 +112,37 @@ fn take_parts(mut text: &str, units: &[char]) -> bool {
     }
     text.is_empty()
 }
+
+
+/// The expressions of a value of `match`, each with what it is about.
+///
+/// # Errors
+/// A sentence about a word that is no `KEY=EXPRESSION`.
+pub fn client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, String> {
+    let pattern = |word: &str| {
+        let known = |key: &str| KEYS.into_iter().find(|known| *known == key.trim());
+        let Some((key, expression)) = word.split_once('=').and_then(|(key, rest)| Some((known(key)?, rest))) else {
+            return Err(format!("clients are chosen by KEY=EXPRESSION, where KEY is one of {}", KEYS.join(", ")));
+        };
+        let whole = format!("^(?:{})$", expression.trim());
+        let built = RegexBuilder::new(&whole).size_limit(COMPILED_BYTES_MAX).dfa_size_limit(COMPILED_BYTES_MAX).build();
+        built.map(|regex| (key, regex)).map_err(|_| format!("what {key} is to match is no regular expression"))
+    };
+    if words(value).count() > PATTERNS_MAX {
+        return Err(format!("a subscription chooses its clients by at most {PATTERNS_MAX} expressions"));
+    }
+    words(value).map(pattern).collect()
+}
+
+
+/// The keys that a subscription may choose clients by. Kafka also knows their ports, which tell nothing of a client.
+pub(crate) const KEYS: [&str; 5] =
+    ["client_id", "client_instance_id", "client_software_name", "client_software_version", "client_source_address"];
+
+pub(crate) const COMPILED_BYTES_MAX: usize = 1 << 18;
+
+/// Expressions of a subscription, and bytes that each may take compiled and while it runs.
+pub(crate) const PATTERNS_MAX: usize = 16;
 
 #[cfg(test)]
 mod tests {

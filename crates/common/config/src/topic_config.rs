@@ -1,5 +1,6 @@
 //! A topic's effective configuration, typed: its own overrides over the node's values over Kafka's defaults.
 
+use crate::values::{scaled};
 use crate::list::words;
 use crate::synonyms::node_synonyms;
 use crate::{Origin, topic_row};
@@ -204,21 +205,6 @@ impl Source<'_> {
     fn number(&self, name: &str) -> Result<i64, String> {
         let text = self.text(name);
         text.parse().map_err(|_| format!("Invalid value {text} for configuration {name}: Not a whole number"))
-    }
-}
-
-/// A node's value in the unit of the topic's config: hours and minutes become milliseconds.
-pub(crate) fn scaled(synonym: &str, value: &str) -> String {
-    let factor = match synonym {
-        _ if synonym.ends_with(".hours") => 3_600_000,
-        _ if synonym.ends_with(".minutes") => 60_000,
-        _ => return value.trim().to_owned(),
-    };
-    match value.trim().parse::<i64>() {
-        // A negative time means for ever in any unit.
-        Ok(number) if number < 0 => "-1".to_owned(),
-        Ok(number) => number.saturating_mul(factor).to_string(),
-        Err(_) => value.trim().to_owned(),
     }
 }
 

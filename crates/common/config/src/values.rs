@@ -42,3 +42,19 @@ impl<'a> Values<'a> {
         self.text(name).is_some_and(|text| text.eq_ignore_ascii_case("true"))
     }
 }
+
+/// A node's value in the unit of the topic's config: hours and minutes become milliseconds.
+pub(crate) fn scaled(synonym: &str, value: &str) -> String {
+    let factor = match synonym {
+        _ if synonym.ends_with(".hours") => 3_600_000,
+        _ if synonym.ends_with(".minutes") => 60_000,
+        _ => return value.trim().to_owned(),
+    };
+    match value.trim().parse::<i64>() {
+        // A negative time means for ever in any unit.
+        Ok(number) if number < 0 => "-1".to_owned(),
+        Ok(number) => number.saturating_mul(factor).to_string(),
+        Err(_) => value.trim().to_owned(),
+    }
+}
+

@@ -1,5 +1,6 @@
 //! HTTP responses.
 
+use crate::rejected::{Rejected};
 use crate::body::Body;
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_ORIGIN, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, VARY,
@@ -8,22 +9,6 @@ use hyper::header::{
 
 /// The content type of server-sent events. Pages served from this machine may read them across origins.
 pub const EVENTS: &str = "text/event-stream";
-
-/// A request that exceeds a limit, or whose body could not be read.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{message}")]
-pub struct Rejected {
-    /// The HTTP status: 400, 408, 413, 429 or 503.
-    pub status: u16,
-    /// What the limit is, and what the client can do.
-    pub message: String,
-}
-
-impl Rejected {
-    pub(crate) fn new(status: u16, message: impl Into<String>) -> Rejected {
-        Rejected { status, message: message.into() }
-    }
-}
 
 impl From<Rejected> for Response {
     fn from(rejected: Rejected) -> Response {

@@ -2,7 +2,7 @@
 //!
 //! It never follows a redirect, so only the configured host is contacted.
 
-use crate::tls::{TlsClient, TlsSocket};
+use crate::transport::tls::{TlsClient, TlsSocket};
 use bytes::Bytes;
 use http_body_util::{BodyExt, Limited};
 use hyper::body::{Body, Incoming};

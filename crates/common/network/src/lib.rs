@@ -7,15 +7,13 @@
 //! and not their content; only [`Channel`] reads headers. Everything runs on current-thread runtimes inside a
 //! `LocalSet`.
 
-mod channel;
-mod client_security;
+mod outbound;
 mod config_providers;
 mod connection;
 mod http_client;
 mod listener;
 mod log_limit;
 mod options;
-mod peers;
 mod pool;
 mod quotas;
 mod reply_memory;
@@ -23,18 +21,17 @@ mod request_memory;
 mod service;
 mod shutdown;
 mod timers;
-mod tls;
 mod transport;
 
-pub use channel::{
+pub use outbound::channel::{
     Channel, ChannelError, ChannelOptions, Exchange, InFlight, OnBehalfOf, ResponseBody, ResponseFrame, VersionRange,
 };
-pub use client_security::{ClientSecurity, ConfigValues, UserLogin, random_bytes, random_text};
+pub use outbound::client_security::{ClientSecurity, ConfigValues, UserLogin, random_bytes, random_text};
 pub use config_providers::resolve_placeholders;
 pub use http_client::{Form, HttpClient, HttpError, fetch, fetch_from_provider};
 pub use listener::{Acceptor, ConnectionLoop, Listener, Opener};
 pub use options::ListenerOptions;
-pub use peers::{Address, Answered, Asked, Gone, Outbound, PeerError, Peers, SocketPeers, Watch};
+pub use outbound::peers::{Address, Answered, Asked, Gone, Outbound, PeerError, Peers, SocketPeers, Watch};
 pub use quotas::{ConnectionQuotas, QuotaLimits};
 pub use reply_memory::ReplyMemory;
 pub use request_memory::RequestMemory;
@@ -44,4 +41,4 @@ pub use service::{
 };
 pub use shutdown::{Shutdown, ShutdownTrigger};
 pub use timers::Timers;
-pub use tls::{ClientAuth, TlsClient, TlsServer, TlsSettings, TlsSocket};
+pub use transport::tls::{ClientAuth, TlsClient, TlsServer, TlsSettings, TlsSocket};

@@ -10,7 +10,7 @@ use crate::pool::BufferPool;
 use crate::quotas::Slot;
 use crate::service::{Peer, Service};
 use crate::shutdown::Shutdown;
-use crate::tls::TlsServer;
+use crate::transport::tls::{TlsServer};
 use crate::transport::Transport;
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr};

@@ -2,7 +2,9 @@
 //!
 //! A plain one must cost no more than a socket: it is matched here, and its calls are the socket's own.
 
-use crate::tls::{Below, KernelTls, certificate_of};
+pub(crate) mod tls;
+
+use crate::transport::tls::{Below, KernelTls, certificate_of};
 use std::io::{self, IoSlice};
 use std::pin::Pin;
 use std::sync::Arc;

@@ -1,9 +1,11 @@
 //! A whole batch over borrowed bytes, and walking a buffer batch by batch.
 
+pub(crate) mod records;
+
 use crate::compress::{Codec, CompressError, Scratch, decompress};
 use crate::crc::crc32c;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_FROM};
-use crate::records::{RecordIter, RecordView};
+use crate::batch::records::{RecordIter, RecordView};
 use std::ops::ControlFlow;
 use types::{Offset, Timestamp};
 
@@ -105,7 +107,7 @@ impl<'a> BatchView<'a> {
         visit: impl FnMut(&RecordView<'_>) -> ControlFlow<()>,
     ) -> Result<(), BatchError> {
         let codec = self.header.codec().ok_or(CompressError::UnknownCodec)?;
-        let done = crate::records::visit(&self.header, codec, self.payload(), scratch, record_bytes_max, visit);
+        let done = crate::batch::records::visit(&self.header, codec, self.payload(), scratch, record_bytes_max, visit);
         scratch.trim();
         done
     }
@@ -122,7 +124,7 @@ impl<'a> BatchView<'a> {
         visit: impl FnMut(Timestamp, Offset) -> ControlFlow<()>,
     ) -> Result<(), BatchError> {
         let codec = self.header.codec().ok_or(CompressError::UnknownCodec)?;
-        let done = crate::records::visit_times(&self.header, codec, self.payload(), scratch, record_bytes_max, visit);
+        let done = crate::batch::records::visit_times(&self.header, codec, self.payload(), scratch, record_bytes_max, visit);
         scratch.trim();
         done
     }

@@ -5,7 +5,7 @@
 //! knowing the wire.
 
 use crate::builder::{BatchBuilder, BatchOptions, NewRecord};
-use crate::records::RecordView;
+use crate::batch::records::{RecordView};
 use types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
 
 /// The type of a control record.

@@ -9,7 +9,6 @@ mod compress;
 pub mod control;
 mod crc;
 mod header;
-mod records;
 mod validate;
 mod varint;
 
@@ -18,7 +17,7 @@ pub use builder::{BatchBuilder, BatchOptions, Header, NewRecord};
 pub use compress::{Codec, CompressError, Compression, DECOMPRESSED_BATCH_BYTES_MAX, Scratch, compress, decompress};
 pub use crc::crc32c;
 pub use header::{BATCH_OVERHEAD, BatchError, BatchHeader, LOG_OVERHEAD, TimestampType};
-pub use records::{HeaderIter, Horizon, Judge, Left, RecordIter, RecordView};
+pub use batch::records::{HeaderIter, Horizon, Judge, Left, RecordIter, RecordView};
 pub use validate::{ProducePolicy, Rejection, StampedHeader, ValidBatch, validate};
 
 #[cfg(test)]

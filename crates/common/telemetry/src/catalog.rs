@@ -1,20 +1,8 @@
 //! The table of a node's own metrics.
 
+use crate::format::{MetricKind, write_head};
 use crate::exported::EXPORTED;
 use std::fmt::Write;
-
-/// The type of a metric.
-#[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum MetricKind {
-    /// Only grows.
-    Counter,
-    /// Goes up and down.
-    Gauge,
-    /// Counts of values by size.
-    Histogram,
-    /// Not told: Prometheus keeps some endings of names for other types.
-    Untyped,
-}
 
 /// One metric.
 #[derive(Clone, Copy, Debug)]
@@ -119,13 +107,6 @@ catalog! {
     "thalweg_share_coordinator_load_seconds" Histogram None, "Time to load a partition's share groups.";
     "thalweg_share_coordinator_append_seconds" Histogram None, "Time to append a batch of records of share groups' state.";
     "thalweg_share_coordinator_commit_seconds" Histogram None, "Time from the append of that batch until its replies may leave.";
-}
-
-/// Writes the two lines that stand before the series of a metric.
-pub(crate) fn write_head(out: &mut String, name: &str, kind: MetricKind, help: &str) {
-    let kind = format!("{kind:?}").to_lowercase();
-    let head = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
-    head.expect("writing to a string cannot fail");
 }
 
 /// The tables as Markdown, for the book: a node's own metrics, and those with the names of other exporters.

@@ -4,7 +4,7 @@
 //!
 //! Their number grows with topics and groups, which clients make. So there is a bound, and what is left out is counted.
 
-use crate::catalog::{MetricKind, write_head};
+use crate::format::{MetricKind, write_head};
 use std::collections::BTreeMap;
 use std::fmt::{Display, Write};
 

@@ -4,6 +4,7 @@
 //! relaxed add and never a look-up. No client library is used: the text format is a page of code, and a label look-up
 //! per request is what costs.
 
+mod format;
 mod catalog;
 mod exported;
 mod logs;
@@ -11,7 +12,8 @@ mod metrics;
 mod otlp;
 mod stderr;
 
-pub use catalog::{CATALOG, MetricKind, MetricRow, markdown};
+pub use catalog::{CATALOG, MetricRow, markdown};
+pub use format::{MetricKind};
 pub use exported::{EXPORTED, ExportedRow, Exposition, PushedLabels, PushedMetric, ServiceStatus};
 pub use logs::{ASKED_FOR, LogFormat, LogLevels, ROOT_LOGGER, change_log_levels, init_logs, shown};
 pub use metrics::{

@@ -14,7 +14,8 @@ pub use shares::ShareMetrics;
 pub use tiers::TierMetrics;
 pub use transactions::TransactionMetrics;
 
-use crate::catalog::{CATALOG, MetricRow, write_head};
+use crate::catalog::{CATALOG, MetricRow};
+use crate::format::{write_head};
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Mutex;

@@ -10,6 +10,7 @@
 mod chunk;
 mod view;
 
+use crate::trend::{Measure};
 pub use chunk::{Chunk, Kind};
 pub use view::{Series, series};
 
@@ -33,15 +34,6 @@ pub struct Record {
     pub key: Vec<u8>,
     /// A chunk; `None` when the group is gone.
     pub value: Option<Vec<u8>>,
-}
-
-/// A lag at one time, in records and by the clock.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Measure {
-    /// Records that are left to read; `None` when that is not known.
-    pub records: Option<u64>,
-    /// How long the first of them has been waiting, in ms.
-    pub waiting_ms: Option<u64>,
 }
 
 /// The lag of a topic, or of a whole group: what its partitions have together.

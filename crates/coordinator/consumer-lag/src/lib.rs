@@ -15,7 +15,8 @@ pub mod trend;
 pub mod walk;
 
 pub use count::{Count, Log, State, count};
-pub use history::{Chunk, GroupHistory, Measure, Record, Series};
+pub use history::{Chunk, GroupHistory, Record, Series};
+pub use trend::{Measure};
 pub use question::{Answer, Question};
 pub use trend::Trend;
 pub use walk::{Readable, Walk};

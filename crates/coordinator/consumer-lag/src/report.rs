@@ -1,7 +1,8 @@
 //! Reports as JSON, as clients get them: docs/internals/groups.md has their fields.
 
 use crate::count::{Count, Log};
-use crate::history::{GroupHistory, MINUTE_MS, Measure, Sample, Series, Sum};
+use crate::history::{GroupHistory, MINUTE_MS, Sample, Series, Sum};
+use crate::trend::{Measure};
 use crate::trend::{Course, Trend};
 use serde_json::{Map, Value, json};
 use types::Timestamp;

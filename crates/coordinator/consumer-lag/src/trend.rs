@@ -1,6 +1,5 @@
 //! Where the lag of a group is going, by its last minutes.
 
-use crate::history::Measure;
 
 /// Minutes that are looked at.
 const MINUTES: usize = 10;
@@ -137,10 +136,20 @@ fn slope(points: impl Iterator<Item = (i64, f64)>) -> Option<f64> {
     (points.len() >= SAMPLES_MIN && below > 0.0).then(|| above / below)
 }
 
+
+/// A lag at one time, in records and by the clock.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct Measure {
+    /// Records that are left to read; `None` when that is not known.
+    pub records: Option<u64>,
+    /// How long the first of them has been waiting, in ms.
+    pub waiting_ms: Option<u64>,
+}
+
 #[cfg(test)]
 mod tests {
     use super::{Trend, duration};
-    use crate::history::Measure;
+    use crate::trend::{Measure};
 
     /// The trend after ten minutes in which both numbers change so much each time.
     fn after(records: (i64, i64), seconds: (i64, i64)) -> String {

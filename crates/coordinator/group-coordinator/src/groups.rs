@@ -1,13 +1,21 @@
 //! All groups of a shard: which group a request or record concerns, and what kind it is.
 
-use crate::classic::{self, ClassicGroup, Step};
-use crate::consumer::{self, ConsumerGroup, OwnConfigs, Sessions, TopicHashes};
+pub mod classic;
+pub mod consumer;
+pub mod share;
+pub mod streams;
+pub mod offsets;
+pub(crate) mod counts;
+pub(crate) mod step;
+
+use crate::groups::classic::{ClassicGroup, Step};
+use crate::groups::consumer::{ConsumerGroup, OwnConfigs, Sessions, TopicHashes};
 use crate::group_id::GroupId;
 use crate::journal::Journal;
-use crate::offsets::Offsets;
-use crate::share::{self, ShareGroup};
-use crate::step::KeptGroup;
-use crate::streams::{self, Live, StreamsGroup};
+use crate::groups::offsets::{Offsets};
+use crate::groups::share::{ShareGroup};
+use crate::groups::step::{KeptGroup};
+use crate::groups::streams::{Live, StreamsGroup};
 use crate::{Activity, Record, Settings};
 use coordinator_core::{Effects, Machine, Now, Origin, Outcome, Ticket};
 use metadata::MetadataImage;

@@ -8,9 +8,6 @@
 //! Pure: it does not know sockets, logs, threads or clocks.
 
 pub mod assignor;
-pub mod classic;
-pub mod consumer;
-mod counts;
 pub mod embedded;
 mod fetch;
 mod group_id;
@@ -18,20 +15,17 @@ mod groups;
 pub mod journal;
 mod list;
 mod membership;
-pub mod offsets;
 mod reading;
 pub mod record;
 pub mod settings;
-pub mod share;
-mod step;
-pub mod streams;
 #[cfg(test)]
 mod testing;
 
-pub use classic::ClassicGroup;
-pub use consumer::regex::compile_names;
-pub use consumer::{ConsumerGroup, Sight};
-pub use counts::{Activity, Census};
+pub use groups::{classic, consumer, share, streams, offsets};
+pub use groups::classic::ClassicGroup;
+pub use groups::consumer::regex::compile_names;
+pub use groups::consumer::{ConsumerGroup, Sight};
+pub use groups::counts::{Activity, Census};
 pub use group_id::GroupId;
 pub use groups::{Group, Groups, Reply, RequestContext, Timer};
 pub use list::Filter;

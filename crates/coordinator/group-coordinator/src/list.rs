@@ -1,9 +1,10 @@
 //! ListGroups, DescribeGroups and DeleteGroups, for the groups of one shard.
 
-use crate::classic::{CONSUMER_PROTOCOL_TYPE, State};
+use crate::groups::classic::{CONSUMER_PROTOCOL_TYPE, State};
 use crate::groups::{Group, Groups, Reply, RequestContext};
-use crate::offsets::Offsets;
-use crate::{ClassicGroup, refuse, share, streams};
+use crate::groups::offsets::{Offsets};
+use crate::{ClassicGroup, refuse};
+use crate::groups::{share, streams};
 use coordinator_core::Effects;
 use protocol::extension::GROUP_JOURNAL;
 use protocol::messages::delete_groups_response::DeletableGroupResult;

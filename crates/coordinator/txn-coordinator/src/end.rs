@@ -3,6 +3,7 @@
 //! Since KIP-890 each end raises the producer's epoch, so that no request of a transaction can be taken for one of the
 //! next. Clients that do not know that keep their epoch, unless the coordinator ends the transaction by itself.
 
+use crate::waiting::{End};
 use crate::entry::{Entry, Partitions, State};
 use crate::waiting::Request;
 use crate::{Reply, TransactionalId, Transactions};
@@ -11,21 +12,6 @@ use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};
 
 /// How long a partition that could not be told is left alone.
 const TELL_AGAIN_MS: i64 = 20;
-
-/// A producer that ends its transaction.
-#[derive(Clone, Debug)]
-pub struct End {
-    /// Its transactional id.
-    pub id: TransactionalId,
-    /// The producer.
-    pub producer: Transaction,
-    /// How it ends.
-    pub outcome: Outcome,
-    /// The transaction.version that the client speaks.
-    pub client_version: i16,
-    /// A producer id that was never given out, for when one is needed: [`Reply::NeedsProducerId`].
-    pub spare: Option<ProducerId>,
-}
 
 /// The decision about an EndTxn.
 enum Answer {

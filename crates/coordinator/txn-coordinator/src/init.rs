@@ -1,23 +1,11 @@
 //! InitProducerId: who may write under a transactional id from now on (KIP-98, KIP-360).
 
+use crate::waiting::{Init};
 use crate::entry::{Entry, State, is_used_up};
 use crate::waiting::Request;
 use crate::{Reply, TransactionalId, Transactions};
 use coordinator_core::{Effects, Now, Ticket, Transaction};
 use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal, Timestamp};
-
-/// A producer that wants to write under a transactional id.
-#[derive(Clone, Debug)]
-pub struct Init {
-    /// The id.
-    pub id: TransactionalId,
-    /// How long its transactions may be open, ms.
-    pub timeout_ms: i32,
-    /// Itself, when it goes on after an error.
-    pub known: Option<Transaction>,
-    /// A producer id that was never given out, for when one is needed: [`Reply::NeedsProducerId`].
-    pub spare: Option<ProducerId>,
-}
 
 /// How a producer goes on.
 enum Next {

@@ -18,11 +18,11 @@ mod partitions;
 mod record;
 mod waiting;
 
-pub use end::End;
+pub use waiting::{End};
 pub use entry::{Entry, Partitions, State};
-pub use init::Init;
+pub use waiting::{Init};
 pub use list::Filter;
-pub use partitions::Add;
+pub use waiting::{Add};
 pub use record::Record;
 
 use coordinator_core::{Effects, Machine, Now, Origin, Outcome, Transaction};

@@ -1,25 +1,11 @@
 //! AddPartitionsToTxn and AddOffsetsToTxn: the partitions that a transaction writes to.
 
+use crate::waiting::{Add};
 use crate::entry::{Entry, State};
 use crate::waiting::Request;
 use crate::{Reply, TransactionalId, Transactions};
 use coordinator_core::{Effects, Now, Ticket, Transaction};
 use types::{ErrorCode, Refusal};
-
-/// Partitions that a producer writes to, or wants to.
-#[derive(Clone, Debug)]
-pub struct Add {
-    /// Its transactional id.
-    pub id: TransactionalId,
-    /// The producer.
-    pub producer: Transaction,
-    /// Topics and partitions.
-    pub partitions: Vec<(Box<str>, i32)>,
-    /// Only asks whether they belong to its transaction, which the client has to have seen to.
-    pub verifies: bool,
-    /// The transaction.version that the client speaks.
-    pub client_version: i16,
-}
 
 impl Add {
     /// Whether the leader of a partition asks, for a batch that it has been sent.

@@ -1,7 +1,10 @@
 //! Requests that come while the partitions of the last transaction are being told. Kafka refuses them, and clients ask
 //! again after 20 to 100 ms; here they wait for the few ms that it takes.
 
-use crate::{Add, End, Init, Reply, Timer, TransactionalId, Transactions};
+use coordinator_core::Outcome;
+use types::ProducerId;
+use coordinator_core::Transaction;
+use crate::{Reply, Timer, TransactionalId, Transactions};
 use coordinator_core::{Effects, Now, Ticket};
 use types::{ErrorCode, Monotonic, Refusal};
 
@@ -73,3 +76,49 @@ fn concurrent() -> Result<Reply, Refusal> {
         "the transaction before has not ended in all of its partitions yet",
     ))
 }
+
+/// Partitions that a producer writes to, or wants to.
+#[derive(Clone, Debug)]
+pub struct Add {
+    /// Its transactional id.
+    pub id: TransactionalId,
+    /// The producer.
+    pub producer: Transaction,
+    /// Topics and partitions.
+    pub partitions: Vec<(Box<str>, i32)>,
+    /// Only asks whether they belong to its transaction, which the client has to have seen to.
+    pub verifies: bool,
+    /// The transaction.version that the client speaks.
+    pub client_version: i16,
+}
+
+
+/// A producer that wants to write under a transactional id.
+#[derive(Clone, Debug)]
+pub struct Init {
+    /// The id.
+    pub id: TransactionalId,
+    /// How long its transactions may be open, ms.
+    pub timeout_ms: i32,
+    /// Itself, when it goes on after an error.
+    pub known: Option<Transaction>,
+    /// A producer id that was never given out, for when one is needed: [`Reply::NeedsProducerId`].
+    pub spare: Option<ProducerId>,
+}
+
+
+/// A producer that ends its transaction.
+#[derive(Clone, Debug)]
+pub struct End {
+    /// Its transactional id.
+    pub id: TransactionalId,
+    /// The producer.
+    pub producer: Transaction,
+    /// How it ends.
+    pub outcome: Outcome,
+    /// The transaction.version that the client speaks.
+    pub client_version: i16,
+    /// A producer id that was never given out, for when one is needed: [`Reply::NeedsProducerId`].
+    pub spare: Option<ProducerId>,
+}
+

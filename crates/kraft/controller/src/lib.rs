@@ -4,6 +4,7 @@
 //! Pure: decide reads, apply is the only mutation. The shell appends a decision's records, applies them at once, and
 //! releases the reply when the quorum has committed them. It knows metadata, not logs, sockets or clocks.
 
+mod request_context;
 mod acls;
 mod brokers;
 mod client_quotas;
@@ -27,7 +28,9 @@ mod topics;
 pub use brokers::routine_heartbeat;
 pub use dead_letters::{DEAD_LETTER_TOPIC, DeadLetterAuthor};
 pub use directories::place_replicas;
-pub use requests::{Asked, ControllerRequest, FREE, Spend};
+pub use request_context::{Asked};
+pub use requests::{ControllerRequest, FREE};
+pub use request_context::{Spend};
 pub use scram::scram_record;
 pub use tokens::TokenRules;
 

@@ -1,6 +1,8 @@
 //! The image, and what each record does to it.
 
-use crate::changes::Changes;
+pub(crate) mod changes;
+
+use crate::image::changes::{Changes};
 use crate::features::{METADATA_VERSION, MetadataVersion};
 use crate::topics::{PartitionRegistration, Topics};
 use imbl::OrdMap;

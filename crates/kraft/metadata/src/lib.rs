@@ -4,14 +4,13 @@
 //! back in snapshots, also those whose APIs are not served yet, so that a data dir loses nothing. It knows what the
 //! metadata says, not who may change it.
 
-mod changes;
 mod features;
 mod image;
 mod names;
 mod snapshot;
 mod topics;
 
-pub use changes::Changes;
+pub use image::changes::Changes;
 pub use features::{
     ELIGIBLE_REPLICAS, Feature, GROUP_VERSION, KRAFT_VERSION, METADATA_VERSION, MetadataVersion, SHARE_VERSION,
     STREAMS_VERSION, SUPPORTED_FEATURES, TRANSACTION_VERSION, supported_feature,

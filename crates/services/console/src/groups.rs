@@ -1,5 +1,6 @@
 //! Groups: the list with how far each is behind, and one with its members, offsets and rebalances.
 
+use crate::lags::{read};
 use crate::query::Query;
 use crate::reply::{Failure, Replied, ok};
 use crate::{Desk, lags, produce};
@@ -62,12 +63,6 @@ fn journal(group: &GroupDescription) -> Result<Value, Failure> {
         rebalances.reverse();
     }
     Ok(journal)
-}
-
-/// JSON that the coordinator has sent.
-pub(crate) fn read(json: &str) -> Result<Value, Failure> {
-    let unreadable = |error| Failure::new(502, format!("the group's coordinator sent what cannot be read: {error}"));
-    serde_json::from_str(json).map_err(unreadable)
 }
 
 pub(crate) async fn delete(desk: &Desk, group: &str) -> Replied {

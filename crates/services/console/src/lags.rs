@@ -52,7 +52,7 @@ pub(crate) async fn groups(desk: &Desk) -> Result<Vec<(ListedGroup, Option<Value
 /// A group's lag: the JSON that its coordinator has `counted`, or else the summary of its offsets.
 fn summary_of(counted: Option<&str>, by_offsets: Option<&Value>) -> Result<Option<Value>, Failure> {
     match counted {
-        Some(json) => crate::groups::read(json).map(Some),
+        Some(json) => crate::lags::read(json).map(Some),
         None => Ok(by_offsets.filter(|lag| !lag.is_null()).cloned()),
     }
 }
@@ -137,6 +137,13 @@ fn partition((topic, number): &Place, of: &GroupLag, member: Option<&String>, no
         "at_most": found.is_some_and(|lag| lag.records > 0), "seconds": seconds,
         "lost": of.committed.and(found).map(|lag| lag.lost), "in_transactions": null, "member": member,
     })
+}
+
+
+/// JSON that the coordinator has sent.
+pub(crate) fn read(json: &str) -> Result<Value, Failure> {
+    let unreadable = |error| Failure::new(502, format!("the group's coordinator sent what cannot be read: {error}"));
+    serde_json::from_str(json).map_err(unreadable)
 }
 
 #[cfg(test)]

@@ -14,7 +14,7 @@ mod print;
 mod resolve;
 mod value;
 
-use crate::schema::{Import, Invalid};
+use crate::parsing::{Import, Invalid};
 pub(crate) use compatibility::differences;
 use serde_json::{Map, Value as Json};
 pub use value::{Form, Value};

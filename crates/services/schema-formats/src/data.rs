@@ -2,7 +2,8 @@
 
 use crate::avro::Form;
 use crate::registry::{Guid, State, Version};
-use crate::schema::{Invalid, Schema};
+use crate::parsing::{Invalid};
+use crate::schema::{Schema};
 use crate::wire;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;

@@ -8,7 +8,7 @@ mod compatibility;
 mod shape;
 mod validate;
 
-use crate::schema::{Import, Invalid};
+use crate::parsing::{Import, Invalid};
 use crate::text;
 pub(crate) use compatibility::differences;
 use serde_json::Value as Json;

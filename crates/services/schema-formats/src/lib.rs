@@ -4,6 +4,7 @@
 //! fold over the records of its `_schemas` topic, and each change of it is a function from that state to the records to
 //! be written. Nothing here knows HTTP, a topic's leader or a clock.
 
+mod parsing;
 pub mod avro;
 pub mod data;
 mod difference;
@@ -19,4 +20,5 @@ pub mod wire;
 
 pub use difference::{Difference, Roles};
 pub use judge::{Judge, judge};
-pub use schema::{Import, Invalid, Schema, SchemaType};
+pub use parsing::{Import, Invalid};
+pub use schema::{Schema, SchemaType};

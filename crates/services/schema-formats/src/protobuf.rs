@@ -8,7 +8,7 @@ mod describe;
 mod known;
 mod print;
 
-use crate::schema::{Import, Invalid};
+use crate::parsing::{Import, Invalid};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD as STANDARD;
 pub(crate) use compatibility::differences;

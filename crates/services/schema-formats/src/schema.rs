@@ -1,5 +1,6 @@
 //! A schema of any of the three formats.
 
+use crate::parsing::{Import, Invalid};
 use crate::difference::{Difference, Roles};
 use crate::{avro, json, protobuf};
 
@@ -31,20 +32,6 @@ impl SchemaType {
         [SchemaType::Avro, SchemaType::Json, SchemaType::Protobuf].into_iter().find(|kind| kind.name() == name)
     }
 }
-
-/// A schema that another one refers to.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Import {
-    /// The name that it is referred to by: an Avro type's full name, a `$ref`, or the path of a Protobuf import.
-    pub name: String,
-    /// Its text.
-    pub text: String,
-}
-
-/// The reason why a text is no schema.
-#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("{0}")]
-pub struct Invalid(pub String);
 
 /// A schema with all that it refers to.
 #[derive(Clone, Debug)]

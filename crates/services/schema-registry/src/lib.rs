@@ -8,8 +8,8 @@ mod answers;
 mod follower;
 mod topic;
 mod users;
-mod writer;
 
+use crate::topic::writer;
 use answers::Answers;
 use client::{Client, ClientOptions};
 pub use follower::Follower;

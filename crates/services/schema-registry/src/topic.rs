@@ -1,7 +1,9 @@
 //! `_schemas`: made when it is missing, and read for as long as the registry runs.
 
+pub(crate) mod writer;
+
 use crate::answers::Answers;
-use crate::writer::{self, Ask, PATIENCE};
+use crate::topic::writer::{Ask, PATIENCE};
 use client::{Client, Error, Fold, PartitionRecords, StateTopic, read_state};
 use schema_formats::registry::{Change, Refusal, State};
 use serde_json::Value as Json;

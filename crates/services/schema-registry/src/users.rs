@@ -206,7 +206,7 @@ impl Users {
     async fn connect(&self, login: Option<Cluster>, name: &str, host: IpAddr, key: String) -> Result<User, Refusal> {
         let unreachable = |error| Refusal::new(50302, format!("the cluster cannot be reached: {error}"));
         let connect = async |bootstrap: &str, channel| {
-            Client::connect(bootstrap, ClientOptions { channel, api_timeout: crate::writer::PATIENCE }).await
+            Client::connect(bootstrap, ClientOptions { channel, api_timeout: crate::topic::writer::PATIENCE }).await
         };
         let mut principal = format!("User:{name}");
         let client = match (login, &self.auth_config.node) {

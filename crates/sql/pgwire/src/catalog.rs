@@ -658,3 +658,15 @@ impl Fill<'_> {
         self.add("pg_indexes", &index_row);
     }
 }
+
+/// The rows of a user's relation that a query needs.
+#[derive(Clone, Debug, PartialEq)]
+pub struct Scan {
+    /// The relation, by its place in the catalogue.
+    pub relation: usize,
+    /// Conditions that hold for all rows that count: a column's place, an operator such as `<=`, and a value.
+    pub conditions: Vec<(usize, &'static str, Datum)>,
+    /// So many rows are enough.
+    pub limit: Option<usize>,
+}
+

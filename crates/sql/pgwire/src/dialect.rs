@@ -11,6 +11,7 @@ mod scalar;
 mod select;
 mod sets;
 
+use crate::catalog::{Scan};
 use crate::catalog::Catalog;
 use crate::datum::Datum;
 use crate::types::Kind;
@@ -42,17 +43,6 @@ pub(crate) fn refuse<T>(code: &'static str, message: impl Into<String>) -> Resul
 /// Something that Postgres has and this has not.
 pub(crate) fn unsupported<T>(what: impl Into<String>) -> Result<T> {
     refuse("0A000", what)
-}
-
-/// The rows of a user's relation that a query needs.
-#[derive(Clone, Debug, PartialEq)]
-pub struct Scan {
-    /// The relation, by its place in the catalogue.
-    pub relation: usize,
-    /// Conditions that hold for all rows that count: a column's place, an operator such as `<=`, and a value.
-    pub conditions: Vec<(usize, &'static str, Datum)>,
-    /// So many rows are enough.
-    pub limit: Option<usize>,
 }
 
 /// All rows of the user's relations that a query reads, in the order of its scans.

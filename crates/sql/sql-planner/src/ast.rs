@@ -1,18 +1,12 @@
 //! Statements as they were written.
 
+use crate::names::{Name, TypeName};
 use crate::decimal::Decimal;
 use crate::types::Type;
 use crate::value::Value;
 use std::time::Duration;
 
 mod parts;
-
-/// A name and its place in the text.
-#[derive(Clone, Debug)]
-pub(crate) struct Name {
-    pub(crate) text: String,
-    pub(crate) at: usize,
-}
 
 /// An expression and its place in the text.
 #[derive(Clone, Debug)]
@@ -97,16 +91,6 @@ pub(crate) enum Kind {
     Query(Box<Select>),
     /// The rows that such a query gave.
     Known(Vec<Value>, Type),
-}
-
-/// A type as it was written; it may be a user's own.
-#[derive(Clone, Debug)]
-pub(crate) enum TypeName {
-    Named(Name),
-    Decimal(Name, u32, u32),
-    Array(Box<TypeName>),
-    Map(Box<TypeName>, Box<TypeName>),
-    Struct(Vec<(String, TypeName)>),
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]

@@ -1,6 +1,7 @@
 //! Expressions as they were written into expressions that run: columns are found, types are checked.
 
-use crate::ast::{Binary, Expression, Kind as Written, TypeName};
+use crate::ast::{Binary, Expression, Kind as Written};
+use crate::names::{TypeName};
 use crate::cast::{cast, is_castable, is_implicit, read};
 use crate::decimal::{DIGITS_MAX, Decimal};
 use crate::error::{Result, refuse};

@@ -1,5 +1,7 @@
 //! Expressions that are ready to run: columns are positions, and every type is known.
 
+pub(crate) mod lambda;
+
 use crate::cast::cast;
 use crate::decimal::Decimal;
 use crate::error::{Result, refuse};
@@ -334,7 +336,7 @@ impl Expr {
                 crate::json::write(&a.eval(scope), &a.of, crate::json::Times::Text, &mut text);
                 text.into()
             }
-            Kind::Walk(walk, values, lambdas) => crate::lambda::walk(*walk, &all(values, scope), lambdas, scope),
+            Kind::Walk(walk, values, lambdas) => crate::expr::lambda::walk(*walk, &all(values, scope), lambdas, scope),
             _ => unreachable!("the others are evaluated in place"),
         }
     }

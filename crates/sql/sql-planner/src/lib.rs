@@ -18,11 +18,11 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
+mod names;
+mod planner;
 mod aggregates;
 mod ast;
-mod build;
 mod cast;
-mod catalog;
 mod compile;
 mod decimal;
 mod encoding;
@@ -32,17 +32,11 @@ mod formats;
 mod functions;
 mod infer;
 mod json;
-mod lambda;
 mod lexer;
 mod limits;
-mod local;
 mod needed;
 mod parser;
-mod plan;
 mod pratt;
-mod query;
-mod reader;
-mod relation;
 mod select;
 mod source;
 mod time;
@@ -50,13 +44,13 @@ mod types;
 mod value;
 
 pub use ast::Steer;
-pub use catalog::{About, Catalog, Inserted, Outcome, is_change, statements};
+pub use planner::catalog::{About, Catalog, Inserted, Outcome, is_change, statements};
 pub use error::{InText, Refused};
 pub use formats::{Format, Schemas, TestRegistry, WrittenSchema};
 pub use infer::Sample;
-pub use local::{Event, Local};
+pub use planner::local::{Event, Local};
 pub use needed::Needed;
-pub use query::{Answer, Found, Persistent};
+pub use planner::query::{Answer, Found, Persistent};
 pub use source::{Source, TopicSettings, Windowing};
 pub use streams_dsl::Headers;
 pub use types::Type;

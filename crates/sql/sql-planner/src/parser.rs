@@ -1,6 +1,7 @@
 //! Tokens into statements: what stands in all of them, and all but queries and expressions.
 
-use crate::ast::{Assert, ColumnOf, Create, Name, Role, Select, Setting, Statement, Steer, TypeName};
+use crate::ast::{Assert, ColumnOf, Create, Role, Select, Setting, Statement, Steer};
+use crate::names::{Name, TypeName};
 use crate::error::{Refused, Result, refuse};
 use crate::lexer::{Kind, Token, tokens};
 use std::time::Duration;

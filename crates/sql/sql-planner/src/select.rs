@@ -1,6 +1,7 @@
 //! Tokens into queries.
 
-use crate::ast::{Emit, Expression, From, Item, Join, JoinKind, Name, Select, Shape, Window, Within};
+use crate::ast::{Emit, Expression, From, Item, Join, JoinKind, Select, Shape, Window, Within};
+use crate::names::{Name};
 use crate::error::{Result, refuse};
 use crate::lexer::Kind;
 use crate::parser::Parser;

@@ -1,5 +1,6 @@
 //! Streams and tables: topics with columns.
 
+use crate::types::{quoted};
 use crate::ast::{ColumnOf, Create, Role, Setting};
 use crate::compile::{Column, OwnTypes, Part};
 use crate::error::{Result, refuse};
@@ -41,11 +42,6 @@ pub(crate) struct TimeColumn {
     pub(crate) pattern: Option<Pattern>,
     /// The pattern as it was written.
     format: Option<String>,
-}
-
-/// A name that is taken as it stands.
-pub(crate) fn quoted(name: &str) -> String {
-    format!("`{}`", name.replace('`', "``"))
 }
 
 /// The options of `WITH (..)` that describe a topic. `None` means that the statement leaves the option out.

@@ -1,6 +1,7 @@
 //! The types of columns and expressions.
 
-use crate::ast::{Name, TypeName};
+use std::fmt::Write;
+use crate::names::{Name, TypeName};
 use crate::decimal::DIGITS_MAX;
 use crate::error::{Result, refuse};
 use std::collections::BTreeMap;
@@ -163,7 +164,7 @@ impl fmt::Display for Type {
             Type::Struct(fields) => {
                 write!(f, "STRUCT<")?;
                 for (at, (name, of)) in fields.iter().enumerate() {
-                    write!(f, "{}{} {of}", if at > 0 { ", " } else { "" }, crate::source::quoted(name))?;
+                    write!(f, "{}{} {of}", if at > 0 { ", " } else { "" }, crate::types::quoted(name))?;
                 }
                 write!(f, ">")
             }
@@ -171,3 +172,9 @@ impl fmt::Display for Type {
         }
     }
 }
+
+/// A name that is taken as it stands.
+pub(crate) fn quoted(name: &str) -> String {
+    format!("`{}`", name.replace('`', "``"))
+}
+

@@ -1,5 +1,6 @@
 //! The SQL of a node: it runs the queries that the cluster keeps, and has copies of tables for those who ask.
 
+use crate::shared::{Shared};
 use crate::copies::Copies;
 use crate::error::Error;
 use crate::feed::Patience;
@@ -8,7 +9,8 @@ use crate::permissions::{Authorizer, Permissions, User};
 use crate::registered::Registered;
 use crate::running::{Queries, State};
 use crate::session::{OfEngine, Session};
-use crate::statements::{Ask, Statements};
+use crate::shared::{Ask};
+use crate::statements::{Statements};
 use crate::threads::Threads;
 use crate::time::now_millis;
 use client::Client;
@@ -27,51 +29,6 @@ use tokio::sync::{mpsc, watch};
 const ASKING_MAX: usize = 100;
 /// How long an answer waits for records that a topic has.
 const PATIENCE: Patience = Patience { silence_max: Duration::from_secs(30), following: None };
-
-/// The part of an engine that all threads see.
-pub(crate) struct Shared {
-    pub(crate) cluster: Cluster,
-    pub(crate) copies: Copies,
-    registered: Arc<Registered>,
-    authorizer: Option<Arc<dyn Authorizer>>,
-    /// None until the topic of statements was read once.
-    kept: watch::Sender<Option<Arc<Kept>>>,
-    states: Mutex<BTreeMap<String, watch::Receiver<State>>>,
-}
-
-impl Shared {
-    pub(crate) fn schemas(&self) -> Arc<dyn Schemas> {
-        Arc::clone(&self.registered) as Arc<dyn Schemas>
-    }
-
-    /// Returns the permissions of `user`, or `None` if the cluster has no authorizer.
-    pub(crate) fn permissions(&self, user: User) -> Option<Permissions> {
-        Some(Permissions { user, authorizer: self.authorizer.clone()?, schemas: Arc::clone(&self.registered) })
-    }
-
-    pub(crate) fn publish(&self, kept: &Kept) {
-        self.copies.retain(|declaration| kept.catalog.sources().any(|source| source.declaration() == declaration));
-        self.kept.send_replace(Some(Arc::new(kept.clone())));
-    }
-
-    /// The statements that the cluster keeps.
-    pub(crate) async fn kept(&self) -> Arc<Kept> {
-        let mut kept = self.kept.subscribe();
-        let read = kept.wait_for(Option::is_some).await.map(|kept| kept.clone());
-        read.ok().flatten().expect("the sender is here, and what was waited for is there")
-    }
-
-    /// The running queries, each with how it is in this process.
-    pub(crate) async fn queries(&self) -> Vec<(Arc<KeptQuery>, State)> {
-        let kept = self.kept().await;
-        let states = self.states.lock();
-        let state = |query: &Arc<KeptQuery>| {
-            let own = if query.is_paused { State::Paused } else { State::Running };
-            states.get(&query.id).map_or(own, |state| state.borrow().clone())
-        };
-        kept.queries.values().map(|query| (Arc::clone(query), state(query))).collect()
-    }
-}
 
 /// An engine at work. It ends with it.
 pub struct Engine {

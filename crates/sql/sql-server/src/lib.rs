@@ -6,6 +6,7 @@
 //!
 //! The cluster's topic of statements is the only state. Rows on a disk are copies, which can be deleted.
 
+mod shared;
 mod clients;
 mod copies;
 mod engine;
@@ -32,4 +33,5 @@ pub use registered::{Registered, RemoteRegistry};
 pub use rest::serve;
 pub use running::{Listed, Queries, State};
 pub use session::Session;
-pub use statements::{Changed, kept_queries};
+pub use shared::{Changed};
+pub use statements::{kept_queries};

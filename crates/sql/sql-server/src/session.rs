@@ -1,14 +1,14 @@
 //! Statements that somebody gives one after another, and the answers to queries.
 
 use crate::copies::Copies;
-use crate::engine::Shared;
+use crate::shared::{Shared};
 use crate::error::Error;
 use crate::feed::{self, Feed, Patience, Sink};
 use crate::kept::{Kept, KeptQuery};
 use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
 use crate::registered::{Registrar, RemoteRegistry};
 use crate::running::State;
-use crate::statements::{Ask, Changed};
+use crate::shared::{Ask, Changed};
 use crate::time::now_millis;
 use crate::topics::Topics;
 use authorizer::{Operation, Resource};

@@ -6,7 +6,8 @@
 
 mod decide;
 
-use crate::engine::Shared;
+use crate::shared::{Ask, Changed};
+use crate::shared::{Shared};
 use crate::error::Error;
 use crate::kept::{Kept, KeptQuery, Record, TOPIC};
 use crate::permissions::Permissions;
@@ -30,28 +31,6 @@ const PATIENCE: Duration = Duration::from_secs(20);
 const PAUSE: Duration = Duration::from_millis(100);
 /// All engines of a cluster share it.
 const TRANSACTIONAL_ID: &str = "thalweg-sql";
-
-/// The answer to a statement that has changed something.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Changed {
-    /// The change, as ksqlDB names it: `stream/RIDES/create`.
-    pub command: String,
-    /// A sentence.
-    pub message: String,
-    /// The query that was begun.
-    pub query: Option<String>,
-    /// Grows with each change.
-    pub number: i64,
-}
-
-/// A statement that somebody waits for.
-pub(crate) struct Ask {
-    pub(crate) statement: String,
-    /// Has the settings of the one who asks.
-    pub(crate) session: Catalog,
-    pub(crate) permissions: Option<Permissions>,
-    pub(crate) reply: oneshot::Sender<Result<Changed, Error>>,
-}
 
 /// Why a change was not made.
 enum Failed {

@@ -14,6 +14,7 @@ mod key_map;
 mod segment;
 mod transactions;
 
+use crate::segment::Write;
 pub(crate) use segment::SUFFIXES;
 
 use crate::disk::{Disk, DiskFile, OpenMode};
@@ -436,3 +437,7 @@ impl SourceBatches<'_> {
         Ok(())
     }
 }
+
+
+pub(crate) const CLEANED: &str = ".cleaned";
+

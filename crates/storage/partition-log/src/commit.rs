@@ -1,6 +1,9 @@
 //! Group commit of one log dir: everything that its logs have written becomes durable in one round; and the flush of
 //! whole logs, after which recovery need not look at them.
 
+use crate::write_ahead::{WRITE_BACK_BYTES};
+use crate::write_ahead::{end_of_slice};
+use crate::write_ahead::{write_back};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::ticket::{FlushTicket, SyncTicket};
@@ -18,8 +21,6 @@ const SYNCS_MAX: usize = 8;
 /// A round with more bytes a segment than this is bound by the device, and writing them twice would cost more than a
 /// sync.
 const BYTES_PER_FILE_MAX: u64 = 256 << 10;
-/// Bytes that no request waits for are written back in slices of this size. Smaller ones leave the device idle.
-const WRITE_BACK_BYTES: u64 = 256 << 10;
 /// A write-back follows a growing file this far, so that its round ends.
 const GROWTH_BYTES_MAX: u64 = 16 << 20;
 
@@ -138,20 +139,6 @@ fn write_back_growing(file: &dyn DiskFile, mut from: u64, mut end: u64) -> std::
         from = to;
     }
     Ok(())
-}
-
-/// Sends the bytes to the device a slice at a time, so that the syncs of others wait for one slice at most.
-pub(crate) fn write_back(file: &dyn DiskFile, mut from: u64, end: u64) -> std::io::Result<()> {
-    while from < end {
-        let to = end_of_slice(from, end);
-        file.write_back(from, to - from)?;
-        from = to;
-    }
-    Ok(())
-}
-
-fn end_of_slice(from: u64, end: u64) -> u64 {
-    (from + 1).next_multiple_of(WRITE_BACK_BYTES).min(end)
 }
 
 fn sync_filesystem(disk: &dyn Disk, root: &Path) -> Result<Committed, DiskError> {

@@ -26,7 +26,6 @@ mod live;
 mod place;
 mod replay;
 
-use crate::commit::write_back;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::ticket::{SyncTicket, WriteAheadKey};
@@ -497,6 +496,26 @@ pub(crate) fn remove(disk: &dyn Disk, root: &Path) -> Result<bool, DiskError> {
         Err(error) => Err(DiskError::on("remove", &path)(error)),
     }
 }
+
+
+/// Sends the bytes to the device a slice at a time, so that the syncs of others wait for one slice at most.
+pub(crate) fn write_back(file: &dyn DiskFile, mut from: u64, end: u64) -> std::io::Result<()> {
+    while from < end {
+        let to = end_of_slice(from, end);
+        file.write_back(from, to - from)?;
+        from = to;
+    }
+    Ok(())
+}
+
+
+pub(crate) fn end_of_slice(from: u64, end: u64) -> u64 {
+    (from + 1).next_multiple_of(WRITE_BACK_BYTES).min(end)
+}
+
+
+/// Bytes that no request waits for are written back in slices of this size. Smaller ones leave the device idle.
+pub(crate) const WRITE_BACK_BYTES: u64 = 256 << 10;
 
 #[cfg(test)]
 mod tests;

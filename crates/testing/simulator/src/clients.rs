@@ -10,6 +10,7 @@ mod producer;
 mod sharer;
 mod teller;
 
+use crate::options::{MOVER, SHARERS};
 pub(crate) use admin::Admin;
 pub(crate) use auditor::{Auditor, committed, committed_fetch};
 pub(crate) use consumer::{Consumer, plain_fetch, read};
@@ -34,11 +35,6 @@ pub(crate) const BOOKKEEPERS: [usize; 3] = [9, 10, 11];
 
 /// The number of the administrator.
 pub(crate) const ADMIN: usize = 0;
-/// The number of the client that moves replicas.
-pub(crate) const MOVER: usize = 12;
-/// The numbers of the members of the share group.
-pub(crate) const SHARERS: [usize; 2] = [13, 14];
-
 /// How long a client waits for a reply before it gives its connection up.
 const PATIENCE_MS: i64 = 60_000;
 

@@ -5,6 +5,7 @@
 //! says what must hold after each step. Nothing here depends on real time, on addresses in memory or on the order of a
 //! hash map: the same seed gives the same trace.
 
+mod topics;
 mod application;
 mod caught;
 mod clients;
@@ -15,7 +16,6 @@ mod link;
 mod machine;
 mod model;
 mod options;
-mod peers;
 mod routes;
 mod shrink;
 mod trace;

@@ -1,11 +1,13 @@
 //! The machine that the node runs on: its disk, its configuration, and how it is started, killed, cut off and stopped.
 
+pub(crate) mod peers;
+
 use crate::clock::SimClock;
 use crate::controls::Control;
 use crate::disk::LyingDisk;
 use crate::model::LOCK_MS;
 use crate::options::{Options, Subject, numbered};
-use crate::peers::OfProcess;
+use crate::machine::peers::{OfProcess};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};

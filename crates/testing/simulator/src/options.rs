@@ -1,7 +1,6 @@
 //! The options of a run. Everything else follows from the seed, drawn from a generator of each subject, so that leaving
 //! one thing out changes the others as little as can be.
 
-use crate::clients::{MOVER, SHARERS};
 use crate::controls::Control;
 use std::ops::Range;
 use types::SeededRng;
@@ -198,3 +197,10 @@ pub(crate) fn generator(seed: u64, subject: Subject) -> SeededRng {
 pub(crate) fn numbered(seed: u64, subject: Subject, number: u64) -> SeededRng {
     SeededRng::new(seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) ^ (((subject as u64) << 32) + number))
 }
+
+/// The number of the client that moves replicas.
+pub(crate) const MOVER: usize = 12;
+
+/// The numbers of the members of the share group.
+pub(crate) const SHARERS: [usize; 2] = [13, 14];
+

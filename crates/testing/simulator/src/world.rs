@@ -11,20 +11,18 @@ mod shares;
 mod sights;
 mod tiers;
 
-pub(crate) use books::LEDGER;
-pub(crate) use tiers::tiered_configs;
+use crate::topics::{LEDGER, tiered_configs};
 
 use crate::application::Application;
-use crate::clients::{
-    Admin, Auditor, BOOKKEEPERS, Client, Committer, Consumer, MOVER, Member, Mover, Producer, SHARERS, Sharer, Teller,
-};
+use crate::clients::{Admin, Auditor, BOOKKEEPERS, Client, Committer, Consumer, Member, Mover, Producer, Sharer, Teller};
+use crate::options::{MOVER, SHARERS};
 use crate::clock::SimClock;
 use crate::controls::Control;
 use crate::link::Link;
 use crate::machine::Machine;
 use crate::model::{Key, Model, Seen};
 use crate::options::{Options, Subject, generator, numbered};
-use crate::peers::{Alone, Between};
+use crate::machine::peers::{Alone, Between};
 use crate::routes::Routes;
 use crate::trace::Trace;
 use remote_storage::FaultyMemStore;

@@ -3,6 +3,7 @@
 //! Whatever fails ends the connection. On one that is logged in the same two requests log in again (KIP-368), as the
 //! same user.
 
+use crate::request::login::{Login};
 use crate::Broker;
 use crate::request::answer::ReplyTo;
 use crate::request::caller::Caller;
@@ -19,47 +20,6 @@ use protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 use std::borrow::Cow;
 use std::sync::Arc;
 use types::{ErrorCode, Monotonic};
-
-/// The login of a connection whose listener asks for one.
-#[derive(Debug, Default)]
-pub(crate) struct Login {
-    /// The exchange under way.
-    exchange: Option<ServerLogin>,
-    /// Its messages come without a request around them, as after SaslHandshake 0.
-    is_bare: bool,
-    /// The user that it has logged in as.
-    user: Option<String>,
-    /// When it has to have logged in again.
-    ends: Option<Monotonic>,
-}
-
-impl Login {
-    pub(crate) fn is_done(&self) -> bool {
-        self.user.is_some()
-    }
-
-    /// Whether a request may be answered now.
-    ///
-    /// # Errors
-    /// Why the connection ends instead.
-    pub(crate) fn admit(&self, key: ApiKey, now: Monotonic) -> Result<(), String> {
-        if matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
-            return Ok(());
-        }
-        if !self.is_done() && key != ApiKey::ApiVersions {
-            return Err(format!("a {} request came before the client had logged in", key.name()));
-        }
-        match self.ends {
-            Some(ends) if ends <= now => Err("its login is over, and it has not logged in again".to_owned()),
-            _ => Ok(()),
-        }
-    }
-
-    /// Whether the next frame is a message of the mechanism, and no request.
-    pub(crate) fn takes_bare_messages(&self) -> bool {
-        self.is_bare && self.exchange.is_some()
-    }
-}
 
 /// SaslHandshake: the client chooses a mechanism.
 pub(crate) fn handshake(

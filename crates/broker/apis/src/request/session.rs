@@ -1,6 +1,6 @@
 //! One connection as the node remembers it, and the things that all connections of an event loop share.
 
-use crate::authentication::login::Login;
+use crate::request::login::{Login};
 use crate::request::answer::ReplyTo;
 use crate::request::authorization::Authorization;
 use crate::request::caller::Caller;
@@ -168,7 +168,10 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
-    use super::ApiKey;
+    use crate::Arc;
+use crate::Throttle;
+use crate::request::session::LoopShared;
+use super::ApiKey;
     use super::Session;
     use crate::request::answer::ReplyTo;
     use std::rc::Rc;

@@ -1,5 +1,6 @@
 mod gather;
 
+use crate::partition::testing::{partition, elect, replace_log, settle};
 use super::CommitGroup;
 use super::Event;
 use super::Home;
@@ -22,47 +23,10 @@ use telemetry::ReplicaMetrics;
 use test_util::ManualClock;
 use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, TopicPartition};
 
-/// A partition of topic `t` that this node leads, on a disk in memory.
-pub(crate) fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -> Arc<Partition> {
-    let topic = Arc::new(TopicConfig::resolve(&|_| None, &BTreeMap::new()).unwrap());
-    let options = LogOptions {
-        folder: Path::new("/d").join(format!("t-{index}")).into(),
-        config: log_config(&topic, 86_400_000).into(),
-        recovery_point: Offset::ZERO,
-        log_start: Offset::ZERO,
-        compacted_to: Offset::ZERO,
-        clean: false,
-    };
-    let log = Log::create(Arc::new(disk.clone()), options).unwrap();
-    let replica = Replica::new(NodeId(1), true, Offset::ZERO, Offset::ZERO);
-    let home = Arc::new(Home {
-        dir: 0,
-        committer: Arc::clone(committer),
-        flusher: Arc::default(),
-        room: Arc::new(Room::new(0)),
-    });
-    let partition = Partition::new(TopicPartition::new("t", index), home, log, replica, topic, Arc::default());
-    let partition = Arc::new(partition);
-    elect(&partition, 1, 0, (1, 1));
-    partition
-}
-
 fn use_page_cache(partition: &Arc<Partition>) {
     let own = BTreeMap::from([("durability".to_owned(), "pagecache".to_owned())]);
     let topic = Arc::new(TopicConfig::resolve(&|_| None, &own).unwrap());
     partition.reconfigure(Arc::clone(&topic), log_config(&topic, 86_400_000).into());
-}
-
-/// The controller elects a leader in an epoch, of so many replicas, so many of them in sync.
-fn elect(partition: &Arc<Partition>, leader: i32, epoch: i32, (replicas, isr): (i32, i32)) {
-    let decision = Decision {
-        leader: NodeId(leader),
-        leader_epoch: LeaderEpoch(epoch),
-        partition_epoch: partition.lock().replica.partition_epoch() + 1,
-        replicas: (1..=replicas).map(NodeId).collect(),
-        isr: (1..=isr).map(NodeId).collect(),
-    };
-    partition.follow(Monotonic(0), &decision, &ReplicaMetrics::default());
 }
 
 #[test]
@@ -104,18 +68,6 @@ fn a_batch_is_confirmed_only_while_it_is_the_one_that_its_leader_wrote() {
     }
 }
 
-/// Node 2 takes over without any of this log's records, and commits one of its own, which this replica copies.
-pub(crate) fn replace_log(partition: &Arc<Partition>) {
-    let epoch = LeaderEpoch(1);
-    elect(partition, 2, epoch.0, (2, 2));
-    let to = partition.prepare_cut(epoch, (LeaderEpoch(0), Offset::ZERO)).unwrap();
-    partition.cut(epoch, to).unwrap();
-    let mut copied = batch();
-    // The leader epoch follows the base offset and the length, outside of the checksum.
-    copied[12..16].copy_from_slice(&epoch.0.to_be_bytes());
-    partition.append_copied(epoch, &copied, Offset(1), Offset::ZERO, Timestamp(0)).unwrap();
-}
-
 #[test]
 fn a_deletion_of_records_that_were_cut_off_does_not_hit_those_in_their_place() {
     let disk = FaultyMemDisk::new(1);
@@ -133,14 +85,6 @@ fn batch() -> Vec<u8> {
     let mut builder = BatchBuilder::new(BatchOptions::default());
     builder.append(&NewRecord { value: Some(b"v"), ..NewRecord::default() });
     builder.build()
-}
-
-/// Runs the committer until its queue is empty, failing all partitions of the dir with it, as a log dir's handle does.
-pub(crate) fn settle(disk: &FaultyMemDisk, committer: &Committer, all: &[Arc<Partition>]) {
-    committer.close();
-    committer.run(&|tickets| commit(disk, Path::new("/d"), None, tickets).map(drop), &|error| {
-        all.iter().for_each(|partition| partition.fail(error));
-    });
 }
 
 #[test]

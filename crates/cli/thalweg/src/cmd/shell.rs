@@ -1,6 +1,6 @@
 //! `thalweg completion` and `thalweg man`: what shells and `man` are to know of the commands.
 
-use crate::args::Args as Root;
+use crate::cmd::args::Args as Root;
 use clap::{Args, CommandFactory, ValueEnum};
 use cli_common::examples;
 use cli_common::output::{self, Failure};

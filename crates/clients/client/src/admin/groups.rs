@@ -8,7 +8,8 @@ mod share;
 
 use super::Admin;
 use crate::client::Lane;
-use crate::consumer::{GroupMetadata, Isolation};
+use crate::consumer::{GroupMetadata};
+use crate::fetch_types::{Isolation};
 use crate::coordinator::Coordinated;
 use crate::error::Error;
 pub use describe::{GroupDescription, GroupExtras, GroupMember};

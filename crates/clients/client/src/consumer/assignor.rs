@@ -37,7 +37,7 @@ pub trait Assignor: Send {
 }
 
 /// Java's `RangeAssignor`, the one that every client has: topic by topic in ranges, the longer ones first.
-pub(super) struct Range;
+pub(crate) struct Range;
 
 impl Assignor for Range {
     fn name(&self) -> &'static str {

@@ -4,7 +4,7 @@
 //! Every Kafka has this protocol, and it can share a group with members of KIP-848.
 
 use super::assignor::{Assignment, Assignor, Subscription};
-use super::members::Counted;
+use crate::client::members::Counted;
 use crate::client::{BACKOFF, Client, Lane, OwnLane};
 use crate::coordinator::Coordinated;
 use crate::error::Error;

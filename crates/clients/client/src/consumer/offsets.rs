@@ -1,6 +1,6 @@
 //! Offsets by timestamp and by special name.
 
-use super::Isolation;
+use crate::fetch_types::{Isolation};
 use crate::client::{Client, Lane};
 use crate::error::Error;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};

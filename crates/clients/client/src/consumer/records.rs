@@ -1,6 +1,7 @@
 //! The records of one partition in one fetch response.
 
-use super::{ConsumerOptions, Isolation, Key};
+use super::{ConsumerOptions};
+use crate::fetch_types::{Isolation, Key};
 use crate::error::Error;
 use network::ResponseFrame;
 use protocol::messages::fetch_request::FetchRequest;

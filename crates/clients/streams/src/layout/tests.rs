@@ -1,4 +1,5 @@
-use super::{Layout, TaskId};
+use super::{Layout};
+use crate::task_id::{TaskId};
 use crate::error::Error;
 use std::time::Duration;
 use streams_dsl::{JoinWindows, StreamsBuilder, TimeWindows, Topology};

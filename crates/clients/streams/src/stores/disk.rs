@@ -10,7 +10,7 @@ use super::Fault;
 use super::shared::{Shared, WeakShared};
 use crate::assignor::Stored;
 use crate::error::Error;
-use crate::layout::TaskId;
+use crate::task_id::{TaskId};
 use crate::memory::Memory;
 use budget::Budget;
 use fjall::config::PartitioningPolicy;

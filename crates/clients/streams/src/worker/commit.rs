@@ -7,7 +7,7 @@
 use super::{Shared, Worker};
 use crate::dead_letters::{DeadLetter, Fate};
 use crate::error::Error;
-use crate::layout::TaskId;
+use crate::task_id::{TaskId};
 use crate::offset_metadata;
 use crate::options::Guarantee;
 use crate::{time, topics};

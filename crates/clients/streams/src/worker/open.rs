@@ -5,7 +5,7 @@ use super::place::Share;
 use crate::active_task::{ActiveTask, Input};
 use crate::assignor;
 use crate::error::Error;
-use crate::layout::TaskId;
+use crate::task_id::{TaskId};
 use crate::offset_metadata;
 use client::{Admin, Assignment, CommittedOffset, Isolation, Place, Start};
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,7 +6,8 @@
 use super::place::Share;
 use super::{REBALANCE_TIMEOUT, Shared, Worker};
 use crate::error::Error;
-use crate::layout::{Layout, TaskId};
+use crate::layout::{Layout};
+use crate::task_id::{TaskId};
 use crate::options::{GroupProtocol, Options};
 use client::{StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask};
 use protocol::messages::streams_group_heartbeat_request as wire;

@@ -6,7 +6,7 @@
 
 use crate::pool::{BUFFER_BYTES, Pool};
 use crate::request_memory::{Grant, Share};
-use crate::tls::{Below, KernelTls};
+use crate::transport::tls::{Below, KernelTls};
 use crate::transport::Transport;
 use bytes::BufMut;
 use bytes::buf::Limit;

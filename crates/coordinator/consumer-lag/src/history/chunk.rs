@@ -3,7 +3,8 @@
 //! Key: `KIND/SLOT/GROUP`. Value: a version, the first minute or hour, and for each topic its name and the levels of
 //! its rows, records first. Equal levels take next to nothing, as those of partitions that are read to their end.
 
-use super::{MINUTE_MS, Measure, Record};
+use super::{MINUTE_MS, Record};
+use crate::trend::{Measure};
 use crate::level;
 use std::collections::BTreeMap;
 use std::sync::Arc;

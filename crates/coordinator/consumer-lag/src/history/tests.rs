@@ -1,4 +1,5 @@
-use super::{Chunk, GroupHistory, Kind, MINUTE_MS, Measure, Record, forget, series};
+use super::{Chunk, GroupHistory, Kind, MINUTE_MS, Record, forget, series};
+use crate::trend::{Measure};
 use crate::count::{Count, Log, count};
 use crate::walk::Readable;
 use std::collections::{BTreeMap, BTreeSet};

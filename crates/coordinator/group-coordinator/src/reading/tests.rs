@@ -1,8 +1,9 @@
 use super::ReadTopic;
-use crate::consumer::tests_support::image;
-use crate::streams::tests_support::{at_once, has};
+use crate::groups::consumer::tests_support::{image};
+use crate::groups::streams::tests_support::{at_once, has};
 use crate::testing::{World, beats, first_beat};
-use crate::{Settings, streams};
+use crate::{Settings};
+use crate::groups::{streams};
 use std::collections::BTreeMap;
 use types::{ErrorCode, Uuid};
 

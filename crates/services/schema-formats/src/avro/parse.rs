@@ -1,7 +1,7 @@
 //! The text of a schema becomes its types. The JSON parser bounds how deep they are nested.
 
 use super::{Body, Field, Kind, Name, Named, Node, Schema};
-use crate::schema::{Import, Invalid};
+use crate::parsing::{Import, Invalid};
 use serde_json::{Map, Value as Json};
 use std::collections::BTreeMap;
 

@@ -1,6 +1,7 @@
 //! The changes that a statement makes, by all that was decided before.
 
-use super::{Ask, Changed, Failed, Statements};
+use crate::shared::{Ask, Changed};
+use super::{Failed, Statements};
 use crate::error::Error;
 use crate::kept::{Beginning, Kept, KeptQuery, Record, changes};
 use crate::permissions::{Permissions, User};

@@ -6,7 +6,7 @@ use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::folder::Folder;
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
-use crate::log::CLEANED;
+use crate::clean::{CLEANED};
 use record::BatchHeader;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -6,6 +6,7 @@
 //! no new file counts yet. A `.swap` without one says that the new segment is whole, and may be the only copy. As
 //! Kafka's `LogLoader` does, the former are removed, and the latter take their place.
 
+use crate::clean::{CLEANED};
 use super::corrupt;
 use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
@@ -15,7 +16,6 @@ use std::path::Path;
 use types::Offset;
 
 pub(crate) const SWAP: &str = ".swap";
-pub(crate) const CLEANED: &str = ".cleaned";
 const DELETED: &str = ".deleted";
 
 /// A file of a segment with a mark after its name.

@@ -4,7 +4,7 @@
 
 use super::{Client, Cx, STATIC_TOPICS, Wire, decode, is_elsewhere, pick};
 use crate::model::{Change, Key, Topic};
-use crate::world::{LEDGER, tiered_configs};
+use crate::topics::{LEDGER, tiered_configs};
 use protocol::messages::create_partitions_request::{CreatePartitionsRequest, CreatePartitionsTopic};
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsRequest, DeleteRecordsTopic};

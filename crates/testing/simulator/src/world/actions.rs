@@ -1,10 +1,11 @@
 //! The steps that the scheduler chooses from, and how each is taken.
 
 use super::{ORPHANS_MAX, World};
-use crate::clients::{Client, Cx, MOVER};
+use crate::clients::{Client, Cx};
+use crate::options::{MOVER};
 use crate::link::Link;
 use crate::machine::Stage;
-use crate::peers::Hop;
+use crate::machine::peers::{Hop};
 use crate::routes::Routes;
 use types::Clock;
 

@@ -1,6 +1,7 @@
 //! The ledger: a compacted topic that is written in transactions. It is made at the beginning, and at the end each of
 //! its keys must hold what was committed last.
 
+use crate::topics::{LEDGER};
 use super::World;
 use crate::clients::{BOOKKEEPERS, committed, committed_fetch};
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
@@ -8,8 +9,6 @@ use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use std::borrow::Cow;
 
-/// The name of the topic.
-pub(crate) const LEDGER: &str = "ledger";
 /// Fetches in which a partition must be read to its end.
 const FETCHES_MAX: u64 = 5_000;
 

@@ -2,7 +2,8 @@
 //! must hold in the end for all of them together.
 
 use super::World;
-use crate::clients::{ADMIN, MOVER};
+use crate::clients::{ADMIN};
+use crate::options::{MOVER};
 use crate::machine::Machine;
 use crate::model::{Branch, Key};
 use network::{Address, Outbound};

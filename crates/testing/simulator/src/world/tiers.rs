@@ -1,6 +1,7 @@
 //! Tiered storage in a run: what its topics are made with, and a day after its end, in which everything goes that
 //! nobody needs.
 
+use crate::topics::{tiered_configs};
 use super::World;
 use crate::clients::STATIC_TOPICS;
 use crate::controls::Control;
@@ -22,12 +23,6 @@ const TURNS: u64 = 60;
 /// With short windows only, some partitions never finish a copy.
 const LONG_TURNS: u64 = 400;
 const TURN_MS: u64 = 10;
-
-/// The configs of a tiered topic that keeps nothing on the disk that is in the store.
-pub(crate) fn tiered_configs() -> BTreeMap<String, String> {
-    let configs = [("remote.storage.enable", "true"), ("local.retention.bytes", "1")];
-    configs.map(|(name, value)| (name.to_owned(), value.to_owned())).into()
-}
 
 pub(super) fn configs_of(is_tiered: bool) -> BTreeMap<String, String> {
     if is_tiered { tiered_configs() } else { BTreeMap::new() }

@@ -11,9 +11,9 @@ use log_dirs::Committer;
 use metadata::MetadataImage;
 use partition::partition::Observer;
 use partition::partition::Partition;
-use partition::partition::tests::partition;
-use partition::partition::tests::replace_log;
-use partition::partition::tests::settle;
+use partition::partition::testing::partition;
+use partition::partition::testing::replace_log;
+use partition::partition::testing::settle;
 use partition_log::{Disk, FaultyMemDisk};
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,

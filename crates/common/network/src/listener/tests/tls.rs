@@ -4,7 +4,7 @@ mod kernel;
 
 use super::files::{answer, content, os_file};
 use super::*;
-use crate::tls::{Below, TlsClient, TlsSettings};
+use crate::transport::tls::{Below, TlsClient, TlsSettings};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
 use rustls::crypto::{CryptoProvider, ring};
 use rustls::pki_types::CertificateDer;

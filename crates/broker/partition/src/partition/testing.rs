@@ -1,0 +1,83 @@
+//! Partitions on a disk in memory, for the tests of this crate and of those above it.
+
+
+use types::TopicPartition;
+use types::Timestamp;
+use types::Offset;
+use types::NodeId;
+use types::Monotonic;
+use types::LeaderEpoch;
+use telemetry::ReplicaMetrics;
+use std::sync::Arc;
+use std::path::Path;
+use std::collections::BTreeMap;
+use replication::Replica;
+use replication::Decision;
+use partition_log::commit;
+use partition_log::LogOptions;
+use partition_log::Log;
+use partition_log::FaultyMemDisk;
+use log_dirs::Committer;
+use log_dirs::Room;
+use config::TopicConfig;
+use crate::partition::log_config;
+use crate::partition::Partition;
+use crate::partition::Home;
+
+/// A partition of topic `t` that this node leads, on a disk in memory.
+pub fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -> Arc<Partition> {
+    let topic = Arc::new(TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("a valid fixture"));
+    let options = LogOptions {
+        folder: Path::new("/d").join(format!("t-{index}")).into(),
+        config: log_config(&topic, 86_400_000).into(),
+        recovery_point: Offset::ZERO,
+        log_start: Offset::ZERO,
+        compacted_to: Offset::ZERO,
+        clean: false,
+    };
+    let log = Log::create(Arc::new(disk.clone()), options).expect("a valid fixture");
+    let replica = Replica::new(NodeId(1), true, Offset::ZERO, Offset::ZERO);
+    let home = Arc::new(Home {
+        dir: 0,
+        committer: Arc::clone(committer),
+        flusher: Arc::default(),
+        room: Arc::new(Room::new(0)),
+    });
+    let partition = Partition::new(TopicPartition::new("t", index), home, log, replica, topic, Arc::default());
+    let partition = Arc::new(partition);
+    elect(&partition, 1, 0, (1, 1));
+    partition
+}
+
+/// The controller elects a leader in an epoch, of so many replicas, so many of them in sync.
+pub(crate) fn elect(partition: &Arc<Partition>, leader: i32, epoch: i32, (replicas, isr): (i32, i32)) {
+    let decision = Decision {
+        leader: NodeId(leader),
+        leader_epoch: LeaderEpoch(epoch),
+        partition_epoch: partition.lock().replica.partition_epoch() + 1,
+        replicas: (1..=replicas).map(NodeId).collect(),
+        isr: (1..=isr).map(NodeId).collect(),
+    };
+    partition.follow(Monotonic(0), &decision, &ReplicaMetrics::default());
+}
+
+/// Node 2 takes over without any of this log's records, and commits one of its own, which this replica copies.
+pub fn replace_log(partition: &Arc<Partition>) {
+    let epoch = LeaderEpoch(1);
+    elect(partition, 2, epoch.0, (2, 2));
+    let to = partition.prepare_cut(epoch, (LeaderEpoch(0), Offset::ZERO)).expect("a valid fixture");
+    partition.cut(epoch, to).expect("a valid fixture");
+    let mut copied = batch();
+    // The leader epoch follows the base offset and the length, outside of the checksum.
+    copied[12..16].copy_from_slice(&epoch.0.to_be_bytes());
+    partition.append_copied(epoch, &copied, Offset(1), Offset::ZERO, Timestamp(0)).expect("a valid fixture");
+}
+
+/// Runs the committer until its queue is empty, failing all partitions of the dir with it, as a log dir's handle does.
+pub fn settle(disk: &FaultyMemDisk, committer: &Committer, all: &[Arc<Partition>]) {
+    committer.close();
+    committer.run(&|tickets| commit(disk, Path::new("/d"), None, tickets).map(drop), &|error| {
+        all.iter().for_each(|partition| partition.fail(error));
+    });
+}
+

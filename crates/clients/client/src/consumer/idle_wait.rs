@@ -1,0 +1,118 @@
+//! Waits for new records on a broker, in one fetch that the idle consumers of a client share.
+
+
+use types::Uuid;
+use tokio::time::Duration;
+use tokio::sync::watch;
+use std::sync::Arc;
+use std::collections::BTreeMap;
+use protocol::messages::fetch_response::PartitionData;
+use protocol::messages::fetch_request::FetchRequest;
+use network::ResponseFrame;
+use crate::error::Error;
+use crate::client::Client;
+use crate::client::quiet::{Group, Stage, Waiter};
+use crate::consumer::fetch_topics;
+use crate::consumer::fetch_request;
+use crate::consumer::fetch;
+use crate::fetch_types::{Key};
+use crate::fetch_types::{Isolation};
+use crate::consumer::ConsumerOptions;
+
+/// A consumer's wait at partitions of one broker. It ends with it.
+pub(crate) struct Wait {
+    pub(crate) client: Client,
+    pub(crate) group: Group,
+    pub(crate) id: u64,
+    pub(crate) stage: watch::Receiver<Stage>,
+}
+
+impl Wait {
+    pub(crate) fn begin(client: &Client, group: Group, positions: BTreeMap<Key, i64>) -> Wait {
+        let (stage, stages) = watch::channel(Stage::New);
+        let mut groups = client.quiet().0.lock();
+        let is_first = !groups.contains_key(&group);
+        let waiters = groups.entry(group).or_default();
+        let id = waiters.next_id;
+        waiters.next_id += 1;
+        waiters.by_id.insert(id, Waiter { positions, stage });
+        if is_first {
+            tokio::spawn(ask(client.clone(), group));
+        }
+        drop(groups);
+        Wait { client: client.clone(), group, id, stage: stages }
+    }
+
+    /// Whether the consumer need not ask by itself.
+    pub(crate) fn is_asked(&self) -> bool {
+        *self.stage.borrow() != Stage::New
+    }
+
+    /// Returns when there may be something to fetch.
+    pub(crate) fn news(&self) -> impl Future<Output = ()> + Send + use<> {
+        let mut stage = self.stage.clone();
+        async move {
+            // It fails when the wait has ended, and then the consumer asks again, too.
+            let _ = stage.wait_for(|stage| *stage == Stage::News).await;
+        }
+    }
+}
+
+impl Drop for Wait {
+    fn drop(&mut self) {
+        if let Some(waiters) = self.client.quiet().0.lock().get_mut(&self.group) {
+            waiters.by_id.remove(&self.id);
+        }
+    }
+}
+
+/// Asks a broker as long as somebody waits.
+pub(crate) async fn ask(client: Client, group: Group) {
+    let (node, isolation) = group;
+    let lane = client.new_lane();
+    while let Some(positions) = client.quiet().next_question(group) {
+        let pause = PAUSE_EACH * u32::try_from(positions.len()).unwrap_or(u32::MAX);
+        let (topics, ids) = fetch_topics(&client, &positions, 1);
+        let options = ConsumerOptions { isolation, max_bytes: 1, ..ConsumerOptions::default() };
+        let request = fetch_request(&options, topics, ROUND);
+        let answer = fetch(&client, *lane, node, request, ROUND).await;
+        match answer.and_then(|frame| news(&frame, &ids, isolation)) {
+            Ok(ends) => client.quiet().tell(group, &ends),
+            Err(error) => {
+                tracing::debug!(%error, "the consumers of node {node} ask by themselves");
+                client.quiet().tell_all(group);
+            }
+        }
+        tokio::time::sleep(pause).await;
+    }
+}
+
+/// The end of each partition as a reader sees it; the largest number for one that cannot be read.
+pub(crate) fn news(
+    frame: &ResponseFrame<FetchRequest<'static>>,
+    ids: &BTreeMap<Uuid, Arc<str>>,
+    isolation: Isolation,
+) -> Result<BTreeMap<Key, i64>, Error> {
+    let response = frame.decode()?;
+    Error::check("cannot wait for records", response.error_code, None)?;
+    let end = |data: &PartitionData<'_>| match (data.error_code, isolation) {
+        (0, Isolation::ReadUncommitted) => data.high_watermark,
+        (0, Isolation::ReadCommitted) => data.last_stable_offset,
+        _ => i64::MAX,
+    };
+    let mut ends = BTreeMap::new();
+    for topic in &response.responses {
+        let name =
+            if topic.topic.is_empty() { ids.get(&topic.topic_id).cloned() } else { Some(Arc::from(&*topic.topic)) };
+        let Some(name) = name else { continue };
+        ends.extend(topic.partitions.iter().map(|data| ((Arc::clone(&name), data.partition_index), end(data))));
+    }
+    Ok(ends)
+}
+
+/// How long a broker may wait with its answer. A consumer that comes meanwhile asks by itself for so long.
+pub(crate) const ROUND: Duration = Duration::from_secs(5);
+
+/// The pause after an answer, for each partition that the next question has: a large one is not asked all the time.
+pub(crate) const PAUSE_EACH: Duration = Duration::from_micros(10);
+

@@ -1,0 +1,491 @@
+//! Events and rows by key, and what is counted or aggregated of them without windows.
+
+use crate::operators::builder::{Materialized};
+use crate::runtime::context::{Context, NextChange, OnChange, OnRecord, Outcome, Slot, each_change};
+use crate::datum::{Datum, Key, Undecodable, Value, by_type};
+use crate::runtime::graph::{Graph, Traits, Writer};
+use crate::operators::kstream::{KStream, Regrouping};
+use crate::operators::ktable::{KTable, Upstream};
+use crate::output::Envelope;
+use crate::record::{Change, Record};
+use crate::runtime::source::{Incoming, Source};
+use crate::runtime::state::{KeyValueState, View};
+use crate::fault::{Fault};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::marker::PhantomData;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// Events by key, to be counted or aggregated.
+pub struct KGroupedStream<K, V> {
+    pub(crate) stream: KStream<K, V>,
+    /// The name of the topic that brings equal keys together, if one was given.
+    topic: Option<String>,
+    /// That topic, once there is one with a given name.
+    regrouped: Rc<Cell<Option<usize>>>,
+    given: Option<String>,
+}
+
+impl<K, V> Clone for KGroupedStream<K, V> {
+    fn clone(&self) -> Self {
+        let KGroupedStream { stream, topic, regrouped, given } = self;
+        KGroupedStream {
+            stream: stream.clone(),
+            topic: topic.clone(),
+            regrouped: regrouped.clone(),
+            given: given.clone(),
+        }
+    }
+}
+
+/// How values become an aggregate.
+pub(crate) struct Fold<K, V, A> {
+    /// The aggregate of no value.
+    pub(crate) start: Arc<dyn Fn() -> Option<A> + Send + Sync>,
+    pub(crate) add: Add<K, V, A>,
+}
+
+type Add<K, V, A> = Arc<dyn Fn(&K, &V, Option<A>) -> Option<A> + Send + Sync>;
+
+impl<K, V, A> Clone for Fold<K, V, A> {
+    fn clone(&self) -> Self {
+        Fold { start: self.start.clone(), add: self.add.clone() }
+    }
+}
+
+impl<K, V> Fold<K, V, i64> {
+    pub(crate) fn count() -> Self {
+        Fold { start: Arc::new(|| Some(0)), add: Arc::new(|_, _, count| count.map(|count| count + 1)) }
+    }
+}
+
+impl<K, V: Value> Fold<K, V, V::Some> {
+    pub(crate) fn reduce(reduce: impl Fn(&V::Some, &V) -> V + Send + Sync + 'static) -> Self {
+        let add = move |_: &K, value: &V, so_far: Option<V::Some>| match so_far {
+            Some(so_far) => reduce(&so_far, value).into_some(),
+            None => value.some().cloned(),
+        };
+        Fold { start: Arc::new(|| None), add: Arc::new(add) }
+    }
+}
+
+impl<K, V, A: Datum> Fold<K, V, A> {
+    pub(crate) fn aggregate<R: Value<Some = A>>(
+        start: impl Fn() -> A + Send + Sync + 'static,
+        add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
+    ) -> Self {
+        let start = Arc::new(start);
+        let first = start.clone();
+        let add =
+            move |key: &K, value: &V, so_far: Option<A>| add(key, value, so_far.unwrap_or_else(|| first())).into_some();
+        Fold { start: Arc::new(move || Some(start())), add: Arc::new(add) }
+    }
+}
+
+impl<K: Key, V: Value> KGroupedStream<K, V> {
+    pub(crate) fn new(stream: KStream<K, V>, topic: Option<String>) -> KGroupedStream<K, V> {
+        KGroupedStream { stream, topic, regrouped: Rc::default(), given: None }
+    }
+
+    /// The same group; its next operator has this name.
+    #[must_use]
+    pub fn named(&self, name: &str) -> KGroupedStream<K, V> {
+        KGroupedStream { given: Some(name.to_owned()), ..self.clone() }
+    }
+
+    /// How many events each key has. Those without a key or value do not count.
+    #[must_use]
+    pub fn count(&self, store: impl Into<Materialized>) -> KTable<K, i64> {
+        let name = store.into().name_of_count(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
+        self.keep("KSTREAM-AGGREGATE-", &name, Fold::count())
+    }
+
+    /// The values of each key, put together two by two.
+    #[must_use]
+    pub fn reduce(
+        &self,
+        reduce: impl Fn(&V::Some, &V) -> V + Send + Sync + 'static,
+        store: impl Into<Materialized>,
+    ) -> KTable<K, V::Some> {
+        let name = store.into().name(&mut self.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
+        self.keep("KSTREAM-REDUCE-", &name, Fold::reduce(reduce))
+    }
+
+    /// An aggregate of each key's values: `start` gives the first one, `add` puts a value to it. An `Option` that is
+    /// `None` deletes it.
+    #[must_use]
+    pub fn aggregate<A: Datum, R: Value<Some = A>>(
+        &self,
+        start: impl Fn() -> A + Send + Sync + 'static,
+        add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
+        store: impl Into<Materialized>,
+    ) -> KTable<K, A> {
+        let name = store.into().name(&mut self.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
+        self.keep("KSTREAM-AGGREGATE-", &name, Fold::aggregate(start, add))
+    }
+
+    fn keep<A: Datum>(&self, prefix: &str, store: &str, fold: Fold<K, V, A>) -> KTable<K, A> {
+        let mut graph = self.stream.graph.borrow_mut();
+        let name = graph.name(self.given.as_deref(), prefix);
+        let rows = KeyValueState::<K, A>::new(&mut graph, store, self.stream.keys.clone());
+        let (above, sources) = self.settle(&mut graph, store);
+        let table = Rc::new(Aggregated::new(Arc::new(rows.clone()), rows.store));
+        let traits = Traits { versioned: Some(false), ..Traits::default() };
+        let operator = graph.add(&[above], &name, traits, {
+            let (name, table) = (name.clone(), table.clone());
+            move |writer| {
+                let tells_old = table.tells_old.get();
+                writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
+                    let (rows, fold, next) = (rows.clone(), fold.clone(), Arc::new(NextChange::new(next)));
+                    Slot::on_record(Aggregate { rows, fold, tells_old, next })
+                });
+            }
+        });
+        KTable::new(&self.stream.graph, operator, name, sources, self.stream.keys.clone(), table)
+    }
+
+    /// The operator below which an aggregation may stand, with its sources: after a topic that brings equal keys
+    /// together, if they changed.
+    pub(crate) fn settle(&self, graph: &mut Graph, store: &str) -> (usize, BTreeSet<String>) {
+        let stream = &self.stream;
+        if !stream.is_rekeyed {
+            return (stream.operator, stream.sources.clone());
+        }
+        let prefix = self.topic.as_deref().unwrap_or(store);
+        let names = Regrouping::name(graph, prefix);
+        let operator = match self.regrouped.get().filter(|_| self.topic.is_some()) {
+            Some(operator) => {
+                graph.link(stream.operator, operator);
+                operator
+            }
+            None => names.add::<K, V>(graph, stream.operator, &stream.keys),
+        };
+        self.regrouped.set(Some(operator));
+        (operator, BTreeSet::from([graph.operators[operator].name.clone()]))
+    }
+
+    pub(crate) fn given(&self) -> Option<&str> {
+        self.given.as_deref()
+    }
+}
+
+/// A table of aggregates, which always has a store.
+pub(crate) struct Aggregated<K, A> {
+    view: Arc<dyn View<K, A>>,
+    store: usize,
+    pub(crate) tells_old: Cell<bool>,
+}
+
+impl<K, A> Aggregated<K, A> {
+    pub(crate) fn new(view: Arc<dyn View<K, A>>, store: usize) -> Aggregated<K, A> {
+        Aggregated { view, store, tells_old: Cell::new(false) }
+    }
+}
+
+impl<K, A> Upstream<K, A> for Aggregated<K, A> {
+    fn want_old(&self, _force: bool) -> bool {
+        self.tells_old.set(true);
+        true
+    }
+
+    fn view(&self) -> Arc<dyn View<K, A>> {
+        self.view.clone()
+    }
+
+    fn stores(&self) -> Vec<usize> {
+        vec![self.store]
+    }
+}
+
+pub(crate) struct Aggregate<K, V, A> {
+    pub(crate) rows: KeyValueState<K, A>,
+    pub(crate) fold: Fold<K, V, A>,
+    pub(crate) tells_old: bool,
+    pub(crate) next: Arc<NextChange<K, A>>,
+}
+
+impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Aggregate<K, V, A> {
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome {
+        let Record { value, timestamp, headers, .. } = record;
+        let (Some(key), Some(_)) = (record.key, value.some()) else {
+            context.drop_record();
+            return Ok(());
+        };
+        let row = self.rows.key(key);
+        let (was, at) = self.rows.row(context, &row)?.unzip();
+        // The result has the greatest time of its values, not that of the last one to come.
+        let timestamp = at.map_or(timestamp, |at| at.max(timestamp));
+        // A key's first result tells the aggregate of no value as the old row, as Kafka Streams does.
+        let was = was.or_else(|| (self.fold.start)());
+        let old = if self.tells_old { was.clone() } else { None };
+        let new = (self.fold.add)(key, value, was);
+        self.rows.set(context, &row, new.as_ref(), timestamp);
+        let change = Change { key, new: new.as_ref(), old: old.as_ref(), latest: true, timestamp, headers };
+        self.next.tell(context, self.rows.store, || row, timestamp, change)
+    }
+}
+
+/// Rows by another key than that of their table, to be counted or aggregated.
+pub struct KGroupedTable<K, V> {
+    graph: Rc<RefCell<Graph>>,
+    operator: usize,
+    topic: Option<String>,
+    given: Option<String>,
+    regrouped: Rc<Cell<Option<usize>>>,
+    values: PhantomData<fn(K) -> V>,
+}
+
+impl<K: Datum, V: Datum> KGroupedTable<K, V> {
+    pub(crate) fn new<K0: Key, V0: Datum, R: Value<Some = K>>(
+        table: &KTable<K0, V0>,
+        select: impl Fn(&K0, &V0) -> (R, V) + Send + Sync + 'static,
+    ) -> KGroupedTable<K, V> {
+        let select = Arc::new(select);
+        let mut graph = table.graph.borrow_mut();
+        let name = graph.name(table.given.as_deref(), "KTABLE-SELECT-");
+        let operator = graph.add(&[table.operator], &name.clone(), Traits::default(), move |writer| {
+            let parents = writer.parents();
+            let only_latest = writer.is_versioned(&parents[0]);
+            writer.processor(&name, &parents, &[], move |next| {
+                let (select, next) = (select.clone(), NextChange::<K, V>::new(next));
+                each_change(move |context, change: Change<'_, K0, V0>| match only_latest && !change.latest {
+                    true => Ok(()),
+                    false => rekey(context, change, &*select, &next),
+                })
+            });
+        });
+        drop(graph);
+        table.table.want_old(true);
+        let (graph, topic) = (table.graph.clone(), table.given.clone());
+        KGroupedTable { graph, operator, topic, given: None, regrouped: Rc::default(), values: PhantomData }
+    }
+
+    /// The same group; its next operator has this name.
+    #[must_use]
+    pub fn named(&self, name: &str) -> KGroupedTable<K, V> {
+        let (graph, topic, regrouped) = (self.graph.clone(), self.topic.clone(), self.regrouped.clone());
+        let given = Some(name.to_owned());
+        KGroupedTable { graph, operator: self.operator, topic, given, regrouped, values: PhantomData }
+    }
+
+    /// How many rows each key has.
+    #[must_use]
+    pub fn count(&self, store: impl Into<Materialized>) -> KTable<K, i64> {
+        self.aggregate(|| 0, |_, _, count| count + 1, |_, _, count| count - 1, store)
+    }
+
+    /// The values of each key, put together two by two. `remove` takes out one that is no longer there.
+    #[must_use]
+    pub fn reduce<R: Value<Some = V>, S: Value<Some = V>>(
+        &self,
+        add: impl Fn(&V, &V) -> R + Send + Sync + 'static,
+        remove: impl Fn(&V, &V) -> S + Send + Sync + 'static,
+        store: impl Into<Materialized>,
+    ) -> KTable<K, V> {
+        let add = move |_: &K, value: &V, so_far: Option<V>| match so_far {
+            Some(so_far) => add(&so_far, value).into_some(),
+            None => Some(value.clone()),
+        };
+        let remove = move |_: &K, value: &V, so_far: Option<V>| remove(&so_far?, value).into_some();
+        self.keep("KTABLE-REDUCE-", store.into(), Arc::new(add), Arc::new(remove))
+    }
+
+    /// An aggregate of each key's values. `remove` takes out one that is no longer there.
+    #[must_use]
+    pub fn aggregate<A: Datum, R: Value<Some = A>, S: Value<Some = A>>(
+        &self,
+        start: impl Fn() -> A + Send + Sync + 'static,
+        add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
+        remove: impl Fn(&K, &V, A) -> S + Send + Sync + 'static,
+        store: impl Into<Materialized>,
+    ) -> KTable<K, A> {
+        let remove = move |key: &K, value: &V, so_far: Option<A>| remove(key, value, so_far?).into_some();
+        self.keep("KTABLE-AGGREGATE-", store.into(), Fold::aggregate(start, add).add, Arc::new(remove))
+    }
+
+    fn keep<A: Datum>(
+        &self,
+        prefix: &str,
+        store: Materialized,
+        add: Add<K, V, A>,
+        remove: Add<K, V, A>,
+    ) -> KTable<K, A> {
+        let mut graph = self.graph.borrow_mut();
+        let store = store.name(&mut graph, "KTABLE-AGGREGATE-");
+        let given = self.given.as_deref();
+        let sink = graph.suffixed(given, "-sink", "KSTREAM-SINK-");
+        let source = graph.suffixed(given, "-source", "KSTREAM-SOURCE-");
+        let name = graph.name(given, prefix);
+        let topic = format!("{}-repartition", self.topic.as_deref().unwrap_or(&store));
+        let topic = graph.topic(&topic, true);
+        let above = match self.regrouped.get().filter(|_| self.topic.is_some()) {
+            Some(operator) => {
+                graph.link(self.operator, operator);
+                operator
+            }
+            None => through_topic::<K, V>(&mut graph, self.operator, topic, sink, source),
+        };
+        self.regrouped.set(Some(above));
+        let rows = KeyValueState::<K, A>::new(&mut graph, &store, by_type::<K>());
+        let table = Rc::new(Aggregated::new(Arc::new(rows.clone()), rows.store));
+        let traits = Traits { versioned: Some(false), ..Traits::default() };
+        let operator = graph.add(&[above], &name, traits, {
+            let (name, table) = (name.clone(), table.clone());
+            move |writer| {
+                let tells_old = table.tells_old.get();
+                writer.processor(&name, &writer.parents(), &[rows.store], move |next| {
+                    let (rows, add, remove, next) =
+                        (rows.clone(), add.clone(), remove.clone(), Arc::new(NextChange::new(next)));
+                    Slot::on_change(AggregateRows { rows, add, remove, tells_old, next })
+                });
+            }
+        });
+        let sources = BTreeSet::from([graph.operators[above].name.clone()]);
+        KTable::new(&self.graph, operator, name, sources, by_type::<K>(), table)
+    }
+}
+
+/// A row that keeps its key is one change; one that moves is taken from the old key, then added to the new one.
+fn rekey<K0: 'static, V0, K: Datum, V: Datum, R: Value<Some = K>>(
+    context: &mut Context<'_>,
+    change: Change<'_, K0, V0>,
+    select: &dyn Fn(&K0, &V0) -> (R, V),
+    next: &NextChange<K, V>,
+) -> Outcome {
+    let selected = |row: Option<&V0>| {
+        let (key, value) = select(change.key, row?);
+        Some((key.into_some()?, value))
+    };
+    let (new, old) = (selected(change.new), selected(change.old));
+    let Change { latest, timestamp, headers, .. } = change;
+    let mut forward = |key: &K, new, old| next.forward(context, Change { key, new, old, latest, timestamp, headers });
+    match (&new, &old) {
+        (Some((key, new)), Some((old_key, old))) if encoded(key) == encoded(old_key) => {
+            forward(key, Some(new), Some(old))
+        }
+        (new, old) => {
+            if let Some((key, old)) = old {
+                forward(key, None, Some(old))?;
+            }
+            new.as_ref().map_or(Ok(()), |(key, new)| forward(key, Some(new), None))
+        }
+    }
+}
+
+fn encoded(datum: &impl Datum) -> Vec<u8> {
+    let mut bytes = Vec::new();
+    datum.encode(&mut bytes);
+    bytes
+}
+
+/// Adds the topic that brings rows with equal new keys together.
+fn through_topic<K: Datum, V: Datum>(
+    graph: &mut Graph,
+    above: usize,
+    topic: usize,
+    sink: String,
+    source: String,
+) -> usize {
+    graph.add(&[above], &source.clone(), Traits::default(), move |writer: &mut Writer<'_>| {
+        writer.sink(&sink, &writer.parents(), topic, move |_| {
+            each_change(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> Outcome {
+                let Change { key, new, old, timestamp, headers, .. } = change;
+                let envelope = Envelope { topic, partition: None, timestamp, headers };
+                let key = |bytes: &mut Vec<u8>| key.encode(bytes);
+                context.output.push(envelope, Some(key), Some(|bytes: &mut Vec<u8>| encode_change(new, old, bytes)));
+                Ok(())
+            })
+        });
+        let make = |next: &[usize]| Box::new(ChangeSource::<K, V>(NextChange::new(next))) as Box<_>;
+        writer.source(&source, topic, Box::new(make));
+    })
+}
+
+/// Kafka's form of a change: the row that is there and a byte that says which, or both rows after the length of the new
+/// one.
+fn encode_change<V: Datum>(new: Option<&V>, old: Option<&V>, bytes: &mut Vec<u8>) {
+    match (new, old) {
+        (Some(new), Some(old)) => {
+            let new = encoded(new);
+            // Zigzag, then 7 bits a byte, as Kafka writes numbers of varying length.
+            let mut length = new.len() << 1;
+            while length >= 0x80 {
+                bytes.push(length as u8 | 0x80);
+                length >>= 7;
+            }
+            bytes.push(length as u8);
+            bytes.extend_from_slice(&new);
+            old.encode(bytes);
+            bytes.push(2);
+        }
+        (Some(row), None) => {
+            row.encode(bytes);
+            bytes.push(1);
+        }
+        (None, old) => {
+            if let Some(row) = old {
+                row.encode(bytes);
+            }
+            bytes.push(0);
+        }
+    }
+}
+
+fn decode_change<V: Datum>(bytes: &[u8]) -> Result<(Option<V>, Option<V>), Undecodable> {
+    let unknown = || Undecodable("a regrouped row ends with 0, 1 or 2, and has a length that fits".to_owned());
+    let (kind, rows) = bytes.split_last().ok_or_else(unknown)?;
+    match kind {
+        0 => Ok((None, Some(V::decode(rows)?))),
+        1 => Ok((Some(V::decode(rows)?), None)),
+        2 => {
+            let end = rows.iter().take(5).position(|byte| byte & 0x80 == 0).ok_or_else(unknown)?;
+            let (length, rows) = rows.split_at(end + 1);
+            let length = length.iter().rev().fold(0, |length, byte| length << 7 | usize::from(byte & 0x7f)) >> 1;
+            let (new, old) = rows.split_at_checked(length).ok_or_else(unknown)?;
+            Ok((Some(V::decode(new)?), Some(V::decode(old)?)))
+        }
+        _ => Err(unknown()),
+    }
+}
+
+struct ChangeSource<K, V>(NextChange<K, V>);
+
+impl<K: Datum, V: Datum> Source for ChangeSource<K, V> {
+    fn take(&mut self, context: &mut Context<'_>, incoming: Incoming<'_>) -> Outcome {
+        let Incoming { timestamp, headers, .. } = incoming;
+        let missing = || Fault::Record(Undecodable("a regrouped row has a key and a value".to_owned()));
+        let key = K::decode(incoming.key.ok_or_else(missing)?).map_err(Fault::Record)?;
+        let (new, old) = decode_change::<V>(incoming.value.ok_or_else(missing)?).map_err(Fault::Record)?;
+        let change = Change { key: &key, new: new.as_ref(), old: old.as_ref(), latest: true, timestamp, headers };
+        self.0.forward(context, change)
+    }
+}
+
+struct AggregateRows<K, V, A> {
+    rows: KeyValueState<K, A>,
+    add: Add<K, V, A>,
+    remove: Add<K, V, A>,
+    tells_old: bool,
+    next: Arc<NextChange<K, A>>,
+}
+
+impl<K: Datum, V: Datum, A: Datum> OnChange<K, V> for AggregateRows<K, V, A> {
+    fn take(&mut self, context: &mut Context<'_>, change: Change<'_, K, V>) -> Outcome {
+        let Change { key, .. } = change;
+        let row = self.rows.key(key);
+        let (was, at) = self.rows.row(context, &row)?.unzip();
+        let old = if self.tells_old { was.clone() } else { None };
+        let mut new = match change.old {
+            Some(gone) => (self.remove)(key, gone, was),
+            None => was,
+        };
+        if let Some(come) = change.new {
+            new = (self.add)(key, come, new);
+        }
+        let timestamp = at.map_or(change.timestamp, |at| at.max(change.timestamp));
+        self.rows.set(context, &row, new.as_ref(), timestamp);
+        let change = change.to(new.as_ref(), old.as_ref()).at(timestamp);
+        self.next.tell(context, self.rows.store, || row, timestamp, change)
+    }
+}

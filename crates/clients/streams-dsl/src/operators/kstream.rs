@@ -1,0 +1,450 @@
+//! Streams of events, and what can be done with each event alone. Joins and groups stand in files of their own.
+
+use crate::operators::builder::{Materialized};
+use crate::runtime::context::{Context, Next, Outcome, each_record};
+use crate::datum::{Codec, Datum, Key, Value, by_type};
+use crate::runtime::graph::{Graph, Traits, Writer};
+use crate::operators::grouped::{KGroupedStream};
+use crate::operators::ktable::{KTable};
+use crate::output::Envelope;
+use crate::record::Record;
+use crate::runtime::source::{TypedSource};
+use crate::runtime::state::{KeyValueState};
+use crate::operators::table_source::{Keeps, SourceTable};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::marker::PhantomData;
+use std::rc::Rc;
+use std::sync::Arc;
+
+/// A stream of events. Its values may be null where `V` is an `Option`; a key may always be.
+///
+/// Each method adds an operator and gives the stream after it; the stream itself can be used again.
+pub struct KStream<K, V> {
+    pub(crate) graph: Rc<RefCell<Graph>>,
+    pub(crate) operator: usize,
+    pub(crate) name: String,
+    /// The sources above, whose topics a join needs to be equally partitioned.
+    pub(crate) sources: BTreeSet<String>,
+    pub(crate) keys: Codec<K>,
+    /// The key was changed, so a state or join stands after a topic that brings equal keys together.
+    pub(crate) is_rekeyed: bool,
+    /// Such a topic, once there is one for joins.
+    regrouped: Rc<Cell<Option<usize>>>,
+    /// The name of the next operator, if one was given.
+    pub(crate) given: Option<String>,
+    values: PhantomData<fn() -> V>,
+}
+
+impl<K, V> Clone for KStream<K, V> {
+    fn clone(&self) -> Self {
+        KStream {
+            graph: self.graph.clone(),
+            operator: self.operator,
+            name: self.name.clone(),
+            sources: self.sources.clone(),
+            keys: self.keys.clone(),
+            is_rekeyed: self.is_rekeyed,
+            regrouped: self.regrouped.clone(),
+            given: self.given.clone(),
+            values: PhantomData,
+        }
+    }
+}
+
+impl<K: 'static, V: Send + Sync + 'static> KStream<K, V> {
+    pub(crate) fn new(
+        graph: &Rc<RefCell<Graph>>,
+        operator: usize,
+        name: String,
+        sources: BTreeSet<String>,
+        keys: Codec<K>,
+        is_rekeyed: bool,
+    ) -> KStream<K, V> {
+        let (graph, regrouped) = (graph.clone(), Rc::default());
+        KStream { graph, operator, name, sources, keys, is_rekeyed, regrouped, given: None, values: PhantomData }
+    }
+
+    /// The same stream; its next operator has this name, and the internal topics and nodes that belong to it begin with
+    /// it.
+    #[must_use]
+    pub fn named(&self, name: &str) -> KStream<K, V> {
+        KStream { given: Some(name.to_owned()), ..self.clone() }
+    }
+
+    /// Adds an operator of one node. `make` makes it for a task.
+    pub(crate) fn then<K2: 'static, V2: Send + Sync + 'static>(
+        &self,
+        prefix: &str,
+        keys: Codec<K2>,
+        is_rekeyed: bool,
+        make: impl Fn(&[usize]) -> crate::runtime::context::Slot + Send + Sync + 'static,
+    ) -> KStream<K2, V2> {
+        let mut graph = self.graph.borrow_mut();
+        let name = graph.name(self.given.as_deref(), prefix);
+        let operator = graph.add(&[self.operator], &name, Traits::default(), {
+            let name = name.clone();
+            move |writer| writer.processor(&name, &writer.parents(), &[], make)
+        });
+        KStream::new(&self.graph, operator, name, self.sources.clone(), keys, is_rekeyed)
+    }
+
+    /// The events for which `test` is true.
+    #[must_use]
+    pub fn filter(&self, test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> KStream<K, V> {
+        let test = Arc::new(test);
+        self.then("KSTREAM-FILTER-", self.keys.clone(), self.is_rekeyed, move |next| {
+            let (test, next) = (test.clone(), Next::<K, V>::new(next));
+            each_record(move |context, record: Record<'_, K, V>| match test(record.key, record.value) {
+                true => next.forward(context, record),
+                false => Ok(()),
+            })
+        })
+    }
+
+    /// The events for which `test` is false.
+    #[must_use]
+    pub fn filter_not(&self, test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> KStream<K, V> {
+        self.filter(move |key, value| !test(key, value))
+    }
+
+    /// Calls `look` with each event and passes it on.
+    #[must_use]
+    pub fn peek(&self, look: impl Fn(Option<&K>, &V) + Send + Sync + 'static) -> KStream<K, V> {
+        let look = Arc::new(look);
+        self.then("KSTREAM-PEEK-", self.keys.clone(), self.is_rekeyed, move |next| {
+            let (look, next) = (look.clone(), Next::<K, V>::new(next));
+            each_record(move |context, record: Record<'_, K, V>| {
+                look(record.key, record.value);
+                next.forward(context, record)
+            })
+        })
+    }
+
+    /// Calls `act` with each event, which ends here.
+    pub fn for_each(&self, act: impl Fn(Option<&K>, &V) + Send + Sync + 'static) {
+        let act = Arc::new(act);
+        let _end: KStream<K, V> = self.then("KSTREAM-FOREACH-", self.keys.clone(), self.is_rekeyed, move |_| {
+            let act = act.clone();
+            each_record(move |_, record: Record<'_, K, V>| {
+                act(record.key, record.value);
+                Ok(())
+            })
+        });
+    }
+
+    /// Events with another value and the same key.
+    #[must_use]
+    pub fn map_values<R: Send + Sync + 'static>(
+        &self,
+        map: impl Fn(Option<&K>, &V) -> R + Send + Sync + 'static,
+    ) -> KStream<K, R> {
+        let map = Arc::new(map);
+        self.then("KSTREAM-MAPVALUES-", self.keys.clone(), self.is_rekeyed, move |next| {
+            let (map, next) = (map.clone(), Next::<K, R>::new(next));
+            each_record(move |context, record: Record<'_, K, V>| {
+                next.forward(context, record.with_value(&map(record.key, record.value)))
+            })
+        })
+    }
+
+    /// For each event any number with other values and the same key.
+    #[must_use]
+    pub fn flat_map_values<I: IntoIterator<Item: Send + Sync + 'static>>(
+        &self,
+        map: impl Fn(Option<&K>, &V) -> I + Send + Sync + 'static,
+    ) -> KStream<K, I::Item> {
+        let map = Arc::new(map);
+        self.then("KSTREAM-FLATMAPVALUES-", self.keys.clone(), self.is_rekeyed, move |next| {
+            let (map, next) = (map.clone(), Next::<K, I::Item>::new(next));
+            each_record(move |context, record: Record<'_, K, V>| {
+                let mut values = map(record.key, record.value).into_iter();
+                values.try_for_each(|value| next.forward(context, record.with_value(&value)))
+            })
+        })
+    }
+
+    /// Events with another key and value. A state or join below stands after a topic that brings equal keys together.
+    #[must_use]
+    pub fn map<R: Value, V2: Send + Sync + 'static>(
+        &self,
+        map: impl Fn(Option<&K>, &V) -> (R, V2) + Send + Sync + 'static,
+    ) -> KStream<R::Some, V2> {
+        self.rekey("KSTREAM-MAP-", move |key, value| Some(map(key, value)))
+    }
+
+    /// For each event any number with other keys and values.
+    #[must_use]
+    pub fn flat_map<R: Value, V2: Send + Sync + 'static, I: IntoIterator<Item = (R, V2)>>(
+        &self,
+        map: impl Fn(Option<&K>, &V) -> I + Send + Sync + 'static,
+    ) -> KStream<R::Some, V2> {
+        self.rekey("KSTREAM-FLATMAP-", map)
+    }
+
+    fn rekey<R: Value, V2: Send + Sync + 'static, I: IntoIterator<Item = (R, V2)>>(
+        &self,
+        prefix: &str,
+        map: impl Fn(Option<&K>, &V) -> I + Send + Sync + 'static,
+    ) -> KStream<R::Some, V2> {
+        let map = Arc::new(map);
+        self.then(prefix, by_type::<R::Some>(), true, move |next| {
+            let (map, next) = (map.clone(), Next::<R::Some, V2>::new(next));
+            each_record(move |context, record: Record<'_, K, V>| {
+                map(record.key, record.value)
+                    .into_iter()
+                    .try_for_each(|(key, value)| next.forward(context, record.with_key(key.some()).with_value(&value)))
+            })
+        })
+    }
+
+    /// Events with another key.
+    #[must_use]
+    pub fn select_key<R: Value>(
+        &self,
+        select: impl Fn(Option<&K>, &V) -> R + Send + Sync + 'static,
+    ) -> KStream<R::Some, V> {
+        let select = Arc::new(select);
+        self.then("KSTREAM-KEY-SELECT-", by_type::<R::Some>(), true, move |next| {
+            let (select, next) = (select.clone(), Next::<R::Some, V>::new(next));
+            each_record(move |context, record: Record<'_, K, V>| {
+                next.forward(context, record.with_key(select(record.key, record.value).some()))
+            })
+        })
+    }
+
+    /// The events of both streams.
+    #[must_use]
+    pub fn merge(&self, other: &KStream<K, V>) -> KStream<K, V> {
+        let mut graph = self.graph.borrow_mut();
+        let name = graph.name(self.given.as_deref(), "KSTREAM-MERGE-");
+        let operator = graph.add(&[self.operator, other.operator], &name, Traits::default(), {
+            let name = name.clone();
+            move |writer| writer.processor(&name, &writer.parents(), &[], pass_on::<K, V>)
+        });
+        let sources = &self.sources | &other.sources;
+        KStream::new(&self.graph, operator, name, sources, self.keys.clone(), self.is_rekeyed || other.is_rekeyed)
+    }
+
+    /// Parts the stream: each event goes to the first branch whose test is true.
+    #[must_use]
+    pub fn split(&self) -> BranchedKStream<K, V> {
+        let tests = Rc::new(RefCell::new(Vec::new()));
+        let mut graph = self.graph.borrow_mut();
+        let name = graph.name(self.given.as_deref(), "KSTREAM-BRANCH-");
+        let operator = graph.add(&[self.operator], &name, Traits::default(), {
+            let (name, tests) = (name.clone(), tests.clone());
+            move |writer| {
+                let tests: Tests<K, V> = tests.take().into();
+                writer.processor(&name, &writer.parents(), &[], move |next| {
+                    let (tests, next) = (tests.clone(), Next::<K, V>::new(next));
+                    each_record(move |context, record: Record<'_, K, V>| {
+                        match tests.iter().position(|test| test(record.key, record.value)) {
+                            Some(branch) => next.forward_to(branch, context, record),
+                            None => Ok(()),
+                        }
+                    })
+                });
+            }
+        });
+        drop(graph);
+        BranchedKStream { above: self.clone(), operator, name, tests }
+    }
+}
+
+/// Hands on what it gets.
+fn pass_on<K: 'static, V: 'static>(next: &[usize]) -> crate::runtime::context::Slot {
+    let next = Next::<K, V>::new(next);
+    each_record(move |context, record: Record<'_, K, V>| next.forward(context, record))
+}
+
+type Test<K, V> = Box<dyn Fn(Option<&K>, &V) -> bool + Send + Sync>;
+type Tests<K, V> = Arc<[Test<K, V>]>;
+
+/// A stream that is being parted.
+pub struct BranchedKStream<K, V> {
+    above: KStream<K, V>,
+    operator: usize,
+    name: String,
+    tests: Rc<RefCell<Vec<Test<K, V>>>>,
+}
+
+impl<K: 'static, V: Send + Sync + 'static> BranchedKStream<K, V> {
+    /// The events for which `test` is the first to be true.
+    #[must_use]
+    pub fn branch(&self, test: impl Fn(Option<&K>, &V) -> bool + Send + Sync + 'static) -> KStream<K, V> {
+        let number = self.tests.borrow().len() + 1;
+        self.add(&number.to_string(), Box::new(test))
+    }
+
+    /// The events that no branch has taken; ends the split.
+    #[must_use]
+    pub fn default_branch(self) -> KStream<K, V> {
+        self.add("0", Box::new(|_, _| true))
+    }
+
+    fn add(&self, suffix: &str, test: Test<K, V>) -> KStream<K, V> {
+        self.tests.borrow_mut().push(test);
+        let name = format!("{}{suffix}", self.name);
+        let mut graph = self.above.graph.borrow_mut();
+        // Kafka Streams takes a number here and does not use it.
+        graph.number("");
+        let operator = graph.add(&[self.operator], &name, Traits::default(), {
+            let name = name.clone();
+            move |writer| writer.processor(&name, &writer.parents(), &[], pass_on::<K, V>)
+        });
+        let above = &self.above;
+        KStream::new(&above.graph, operator, name, above.sources.clone(), above.keys.clone(), above.is_rekeyed)
+    }
+}
+
+impl<K: Key, V: Value> KStream<K, V> {
+    /// Writes the events to a topic. Their partitions follow from their keys.
+    pub fn to(&self, topic: &str) {
+        let mut graph = self.graph.borrow_mut();
+        let (name, topic) = (graph.name(self.given.as_deref(), "KSTREAM-SINK-"), graph.topic(topic, false));
+        let keys = self.keys.clone();
+        graph.add(&[self.operator], &name.clone(), Traits::default(), move |writer| {
+            writer.sink(&name, &writer.parents(), topic, move |_| sink::<K, V>(topic, keys.clone()));
+        });
+    }
+
+    /// Sends the events through a topic of the application's own, so that equal keys come together.
+    ///
+    /// Events without a key stay behind, unless a left or outer join of a stream stands below.
+    #[must_use]
+    pub fn repartition(&self) -> KStream<K, V> {
+        let mut graph = self.graph.borrow_mut();
+        let name = self.given.clone().unwrap_or_else(|| graph.number("KSTREAM-REPARTITION-"));
+        let (operator, source) = regroup::<K, V>(&mut graph, self.operator, &name, &self.keys);
+        drop(graph);
+        KStream::new(&self.graph, operator, source.clone(), BTreeSet::from([source]), self.keys.clone(), false)
+    }
+
+    /// The stream where a join may stand: after a topic that brings equal keys together, if its key was changed.
+    pub(crate) fn settled(&self, topic: Option<&str>) -> KStream<K, V> {
+        if !self.is_rekeyed {
+            return self.clone();
+        }
+        let mut graph = self.graph.borrow_mut();
+        let prefix = topic.unwrap_or(&self.name);
+        let names = Regrouping::name(&mut graph, prefix);
+        let source = names.source.clone();
+        // A stream that is joined twice goes through one topic, yet Kafka Streams takes numbers for each.
+        let operator = match self.regrouped.get() {
+            Some(operator) if topic.is_none() => operator,
+            _ => names.add::<K, V>(&mut graph, self.operator, &self.keys),
+        };
+        self.regrouped.set(Some(operator));
+        let sources = BTreeSet::from([graph.operators[operator].name.clone()]);
+        drop(graph);
+        KStream::new(&self.graph, operator, source, sources, self.keys.clone(), false)
+    }
+
+    /// The newest event of each key as a table.
+    #[must_use]
+    pub fn to_table(&self, store: impl Into<Materialized>) -> KTable<K, V::Some> {
+        let store = store.into();
+        let mut graph = self.graph.borrow_mut();
+        let name = graph.name(self.given.as_deref(), "KSTREAM-TOTABLE-");
+        let store_name = store.name(&mut graph, "KSTREAM-TOTABLE-");
+        let rows = KeyValueState::new(&mut graph, &store_name, self.keys.clone());
+        let (above, sources) = match self.is_rekeyed {
+            true => {
+                let (operator, source) = regroup::<K, V>(&mut graph, self.operator, &name, &self.keys);
+                (operator, BTreeSet::from([source]))
+            }
+            false => (self.operator, self.sources.clone()),
+        };
+        let table = Rc::new(SourceTable::new(Keeps::Rows(rows), store.is_named()));
+        let traits = Traits { versioned: Some(false), ..Traits::default() };
+        let operator = graph.add(&[above], &name, traits, {
+            let (name, table) = (name.clone(), table.clone());
+            move |writer| table.write::<V>(writer, &name, &writer.parents())
+        });
+        KTable::new(&self.graph, operator, name, sources, self.keys.clone(), table)
+    }
+
+    /// The events by their keys, to be counted or aggregated.
+    #[must_use]
+    pub fn group_by_key(&self) -> KGroupedStream<K, V> {
+        KGroupedStream::new(KStream { given: None, ..self.clone() }, self.given.clone())
+    }
+
+    /// The events by keys that `select` gives, to be counted or aggregated.
+    #[must_use]
+    pub fn group_by<R: Value>(
+        &self,
+        select: impl Fn(Option<&K>, &V) -> R + Send + Sync + 'static,
+    ) -> KGroupedStream<R::Some, V> {
+        KGroupedStream::new(self.select_key(select), self.given.clone())
+    }
+}
+
+/// The last operator before a topic.
+pub(crate) fn sink<K: 'static, V: Value>(topic: usize, keys: Codec<K>) -> crate::runtime::context::Slot {
+    each_record(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> Outcome {
+        let Record { timestamp, headers, .. } = record;
+        let key = record.key.map(|key| |bytes: &mut Vec<u8>| keys.encode(key, bytes));
+        let value = record.value.some().map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
+        context.output.push(Envelope { topic, partition: None, timestamp, headers }, key, value);
+        Ok(())
+    })
+}
+
+/// The names of a topic that brings equal keys together, and of the nodes around it.
+pub(crate) struct Regrouping {
+    topic: usize,
+    sink: String,
+    filter: String,
+    pub(crate) source: String,
+}
+
+impl Regrouping {
+    pub(crate) fn name(graph: &mut Graph, prefix: &str) -> Regrouping {
+        let topic = if prefix.ends_with("-repartition") { prefix.to_owned() } else { format!("{prefix}-repartition") };
+        let numbered = ["KSTREAM-SINK-", "KSTREAM-FILTER-", "KSTREAM-SOURCE-"].map(|prefix| graph.number(prefix));
+        let [sink, filter, source] = match is_numbered(prefix) {
+            true => numbered,
+            false => ["sink", "filter", "source"].map(|suffix| format!("{topic}-{suffix}")),
+        };
+        Regrouping { topic: graph.topic(&topic, true), sink, filter, source }
+    }
+
+    /// Adds the operator that writes the topic and reads it again.
+    pub(crate) fn add<K: 'static, V: Value>(self, graph: &mut Graph, above: usize, keys: &Codec<K>) -> usize {
+        let (Regrouping { topic, sink: sink_name, filter, source }, keys) = (self, keys.clone());
+        graph.add(&[above], &source.clone(), Traits::default(), move |writer: &mut Writer<'_>| {
+            let keeps_null_keys = writer.keeps_null_keys();
+            writer.processor(&filter, &writer.parents(), &[], move |next| {
+                let next = Next::<K, V>::new(next);
+                each_record(move |context, record: Record<'_, K, V>| match keeps_null_keys || record.key.is_some() {
+                    true => next.forward(context, record),
+                    false => Ok(()),
+                })
+            });
+            let sink_keys = keys.clone();
+            writer.sink(&sink_name, &[filter], topic, move |_| sink::<K, V>(topic, sink_keys.clone()));
+            let make = move |next: &[usize]| Box::new(TypedSource::<K, V>::new(keys.clone(), next)) as Box<_>;
+            writer.source(&source, topic, Box::new(make));
+        })
+    }
+}
+
+/// Adds a topic that brings equal keys together; gives the operator that reads it, and the name of its source.
+pub(crate) fn regroup<K: 'static, V: Value>(
+    graph: &mut Graph,
+    above: usize,
+    prefix: &str,
+    keys: &Codec<K>,
+) -> (usize, String) {
+    let names = Regrouping::name(graph, prefix);
+    let source = names.source.clone();
+    (names.add::<K, V>(graph, above, keys), source)
+}
+
+/// Whether a name is one that Kafka Streams numbered.
+fn is_numbered(name: &str) -> bool {
+    let digits = name.rsplit_once('-').map_or("", |(_, digits)| digits);
+    name.starts_with("KSTREAM") && digits.len() == 10 && digits.bytes().all(|digit| digit.is_ascii_digit())
+}

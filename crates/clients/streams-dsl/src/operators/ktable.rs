@@ -1,0 +1,318 @@
+//! Tables: rows by key, each replaced by the next one of its key. Joins of tables stand in files of their own.
+
+use crate::runtime::context::{Context, NextChange, Outcome, each_change};
+use crate::runtime::context::{Next, Slot};
+use crate::datum::{Codec, Datum, Key, Value};
+use crate::runtime::graph::{Graph, Traits};
+use crate::operators::grouped::{KGroupedTable};
+use crate::operators::kstream::{KStream};
+use crate::record::{Change, Record};
+use crate::runtime::state::{KeyValueState, View};
+use crate::fault::{Fault};
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::rc::Rc;
+use std::sync::Arc;
+use types::Timestamp;
+
+/// The table above an operator, as it can be asked while the topology is built.
+pub(crate) trait Upstream<K, V> {
+    /// Asks that changes tell the old row, too. Without `force` a table without a store says no, and gets none.
+    fn want_old(&self, force: bool) -> bool;
+
+    /// The rows, for a join. Gives the table a store if it has to have one.
+    fn view(&self) -> Arc<dyn View<K, V>>;
+
+    /// The stores that [`Upstream::view`] reads.
+    fn stores(&self) -> Vec<usize>;
+
+    /// Gives a table without a store one of this name; false where that is not for it to do.
+    fn keep_in(&self, _graph: &mut Graph, _name: &str, _keys: &Codec<K>) -> bool {
+        false
+    }
+}
+
+/// A table. Its keys and rows are never null: a null deletes.
+///
+/// Each method adds an operator and gives the table after it; the table itself can be used again.
+pub struct KTable<K, V> {
+    pub(crate) graph: Rc<RefCell<Graph>>,
+    pub(crate) operator: usize,
+    pub(crate) name: String,
+    /// The sources above, whose topics a join needs to be equally partitioned.
+    pub(crate) sources: BTreeSet<String>,
+    pub(crate) keys: Codec<K>,
+    pub(crate) table: Rc<dyn Upstream<K, V>>,
+    /// The name of the next operator, if one was given.
+    pub(crate) given: Option<String>,
+}
+
+impl<K, V> Clone for KTable<K, V> {
+    fn clone(&self) -> Self {
+        KTable {
+            graph: self.graph.clone(),
+            operator: self.operator,
+            name: self.name.clone(),
+            sources: self.sources.clone(),
+            keys: self.keys.clone(),
+            table: self.table.clone(),
+            given: self.given.clone(),
+        }
+    }
+}
+
+/// A table of which every instance of the application has all rows.
+pub struct GlobalKTable<K, V> {
+    pub(crate) view: Arc<dyn View<K, V>>,
+}
+
+impl<K, V> Clone for GlobalKTable<K, V> {
+    fn clone(&self) -> Self {
+        GlobalKTable { view: self.view.clone() }
+    }
+}
+
+impl<K: Key, V: Datum> KTable<K, V> {
+    pub(crate) fn new(
+        graph: &Rc<RefCell<Graph>>,
+        operator: usize,
+        name: String,
+        sources: BTreeSet<String>,
+        keys: Codec<K>,
+        table: Rc<dyn Upstream<K, V>>,
+    ) -> KTable<K, V> {
+        KTable { graph: graph.clone(), operator, name, sources, keys, table, given: None }
+    }
+
+    /// The same table; its next operator has this name, and the internal topics and nodes that belong to it begin with
+    /// it.
+    #[must_use]
+    pub fn named(&self, name: &str) -> KTable<K, V> {
+        KTable { given: Some(name.to_owned()), ..self.clone() }
+    }
+
+    /// Keeps the rows in a store of this name. For what `filter`, `map_values` and `join` give; other tables are given
+    /// their store's name where they are made.
+    #[must_use]
+    pub fn materialized(self, store: &str) -> KTable<K, V> {
+        let mut graph = self.graph.borrow_mut();
+        if self.table.keep_in(&mut graph, store, &self.keys) {
+            graph.operators[self.operator].traits.versioned = Some(false);
+        } else {
+            graph.fail(format!("the table {} has a store of its own; name that where the table is made", self.name));
+        }
+        drop(graph);
+        self
+    }
+
+    /// The rows for which `test` is true.
+    #[must_use]
+    pub fn filter(&self, test: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> KTable<K, V> {
+        let (for_view, test) = Arc::new(test).into_pair();
+        let map = Arc::new(move |key: &K, value: V| for_view(key, &value).then_some(value));
+        let derived = Derived::new(&self.table, map, self.table.want_old(false));
+        self.derive("KTABLE-FILTER-", derived, move |keeper, next, is_versioned| {
+            let test = test.clone();
+            each_change(move |context, change: Change<'_, K, V>| {
+                let passes = |row: Option<&V>| row.is_some_and(|row| test(change.key, row));
+                let new = change.new.filter(|_| passes(change.new));
+                let stored = keeper.old(context, change.key)?;
+                let old = match &stored {
+                    Some(stored) => stored.as_ref(),
+                    None => change.old.filter(|_| keeper.tells_old && passes(change.old)),
+                };
+                if !is_versioned && keeper.tells_old && new.is_none() && old.is_none() {
+                    return Ok(());
+                }
+                keeper.tell(context, change.to(new, old), &next)
+            })
+        })
+    }
+
+    /// The rows for which `test` is false.
+    #[must_use]
+    pub fn filter_not(&self, test: impl Fn(&K, &V) -> bool + Send + Sync + 'static) -> KTable<K, V> {
+        self.filter(move |key, value| !test(key, value))
+    }
+
+    /// Rows with another value and the same key. An `Option` that is `None` leaves the row out.
+    #[must_use]
+    pub fn map_values<R: Value>(&self, map: impl Fn(&K, &V) -> R + Send + Sync + 'static) -> KTable<K, R::Some> {
+        let (for_view, map) = Arc::new(map).into_pair();
+        let for_view = Arc::new(move |key: &K, value: V| for_view(key, &value).into_some());
+        self.derive("KTABLE-MAPVALUES-", Derived::new(&self.table, for_view, false), move |keeper, next, _| {
+            let map = map.clone();
+            each_change(move |context, change: Change<'_, K, V>| {
+                let mapped = |row: Option<&V>| row.and_then(|row| map(change.key, row).into_some());
+                let new = mapped(change.new);
+                let old = match keeper.old(context, change.key)? {
+                    Some(stored) => stored,
+                    None if keeper.tells_old => mapped(change.old),
+                    None => None,
+                };
+                keeper.tell(context, change.to(new.as_ref(), old.as_ref()), &next)
+            })
+        })
+    }
+
+    /// Adds an operator whose rows follow from those of this table, each from the one of its key.
+    fn derive<R: Datum>(
+        &self,
+        prefix: &str,
+        derived: Derived<K, V, R>,
+        make: impl Fn(Keeper<K, R>, Arc<NextChange<K, R>>, bool) -> Slot + Send + Sync + 'static,
+    ) -> KTable<K, R> {
+        let mut graph = self.graph.borrow_mut();
+        let (name, derived) = (graph.name(self.given.as_deref(), prefix), Rc::new(derived));
+        let operator = graph.add(&[self.operator], &name, Traits::default(), {
+            let (name, derived) = (name.clone(), derived.clone());
+            move |writer| {
+                let parents = writer.parents();
+                let is_versioned = writer.is_versioned(&parents[0]);
+                let keeper = Keeper { rows: derived.rows.take(), tells_old: derived.tells_old.get() };
+                let stores: Vec<usize> = keeper.rows.iter().map(|rows| rows.store).collect();
+                writer.processor(&name, &parents, &stores, move |next| {
+                    make(keeper.clone(), Arc::new(NextChange::new(next)), is_versioned)
+                });
+            }
+        });
+        KTable::new(&self.graph, operator, name, self.sources.clone(), self.keys.clone(), derived)
+    }
+
+    /// The changes as events; a deletion is a null.
+    #[must_use]
+    pub fn to_stream(&self) -> KStream<K, Option<V>> {
+        let mut graph = self.graph.borrow_mut();
+        let name = graph.name(self.given.as_deref(), "KTABLE-TOSTREAM-");
+        let operator = graph.add(&[self.operator], &name, Traits::default(), {
+            let name = name.clone();
+            move |writer| writer.processor(&name, &writer.parents(), &[], events::<K, V>)
+        });
+        KStream::new(&self.graph, operator, name, self.sources.clone(), self.keys.clone(), false)
+    }
+
+    /// The rows by other keys, to be counted or aggregated. `select` gives key and value; a key that is null leaves the
+    /// row out.
+    #[must_use]
+    pub fn group_by<R: Value, V2: Datum>(
+        &self,
+        select: impl Fn(&K, &V) -> (R, V2) + Send + Sync + 'static,
+    ) -> KGroupedTable<R::Some, V2> {
+        KGroupedTable::new(self, select)
+    }
+}
+
+fn events<K: 'static, V: Datum>(next: &[usize]) -> Slot {
+    let next = Next::<K, Option<V>>::new(next);
+    each_change(move |context: &mut Context<'_>, change: Change<'_, K, V>| -> Outcome {
+        let Change { key, timestamp, headers, .. } = change;
+        next.forward(context, Record { key: Some(key), value: &change.new.cloned(), timestamp, headers })
+    })
+}
+
+/// Two handles of one function: for the operator, and for joins that look through it.
+trait IntoPair: Sized {
+    fn into_pair(self) -> (Self, Self);
+}
+
+impl<T: ?Sized> IntoPair for Arc<T> {
+    fn into_pair(self) -> (Self, Self) {
+        (self.clone(), self)
+    }
+}
+
+/// Rows that follow from those of another table.
+type Derive<K, V, R> = Arc<dyn Fn(&K, V) -> Option<R> + Send + Sync>;
+
+struct Derived<K, V, R> {
+    above: Rc<dyn Upstream<K, V>>,
+    map: Derive<K, V, R>,
+    rows: RefCell<Option<KeyValueState<K, R>>>,
+    /// The store, which stays known when the topology is written.
+    store: Cell<Option<usize>>,
+    tells_old: Cell<bool>,
+}
+
+impl<K, V, R> Derived<K, V, R> {
+    fn new(above: &Rc<dyn Upstream<K, V>>, map: Derive<K, V, R>, tells_old: bool) -> Derived<K, V, R> {
+        let (rows, store, tells_old) = (RefCell::default(), Cell::default(), Cell::new(tells_old));
+        Derived { above: above.clone(), map, rows, store, tells_old }
+    }
+}
+
+impl<K: Send + Sync + 'static, V: Datum, R: Datum> Upstream<K, R> for Derived<K, V, R> {
+    fn want_old(&self, force: bool) -> bool {
+        if self.store.get().is_some() || self.above.want_old(force) {
+            self.tells_old.set(true);
+        }
+        self.tells_old.get()
+    }
+
+    fn view(&self) -> Arc<dyn View<K, R>> {
+        match &*self.rows.borrow() {
+            Some(rows) => Arc::new(rows.clone()),
+            None => Arc::new(DerivedView { above: self.above.view(), map: self.map.clone() }),
+        }
+    }
+
+    fn stores(&self) -> Vec<usize> {
+        self.store.get().map_or_else(|| self.above.stores(), |store| vec![store])
+    }
+
+    fn keep_in(&self, graph: &mut Graph, name: &str, keys: &Codec<K>) -> bool {
+        let rows = KeyValueState::new(graph, name, keys.clone());
+        self.store.set(Some(rows.store));
+        self.rows.replace(Some(rows));
+        true
+    }
+}
+
+struct DerivedView<K, V, R> {
+    above: Arc<dyn View<K, V>>,
+    map: Derive<K, V, R>,
+}
+
+impl<K: Send + Sync, V, R> View<K, R> for DerivedView<K, V, R> {
+    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(R, Timestamp)>, Fault> {
+        let row = self.above.get(context, key)?;
+        Ok(row.and_then(|(value, at)| Some(((self.map)(key, value)?, at))))
+    }
+
+    fn get_as_of(&self, context: &Context<'_>, key: &K, at: Timestamp) -> Result<Option<(R, Timestamp)>, Fault> {
+        let row = self.above.get_as_of(context, key, at)?;
+        Ok(row.and_then(|(value, at)| Some(((self.map)(key, value)?, at))))
+    }
+}
+
+/// The store of a table that may have none.
+pub(crate) struct Keeper<K, V> {
+    pub(crate) rows: Option<KeyValueState<K, V>>,
+    pub(crate) tells_old: bool,
+}
+
+impl<K, V> Clone for Keeper<K, V> {
+    fn clone(&self) -> Self {
+        Keeper { rows: self.rows.clone(), tells_old: self.tells_old }
+    }
+}
+
+impl<K: Key, V: Datum> Keeper<K, V> {
+    /// The stored row, `None` where there is no store or no one asks for old rows.
+    fn old(&self, context: &Context<'_>, key: &K) -> Result<Option<Option<V>>, Fault> {
+        let Some(rows) = self.rows.as_ref().filter(|_| self.tells_old) else { return Ok(None) };
+        Ok(Some(rows.get(context, key)?.map(|(value, _)| value)))
+    }
+
+    /// Keeps a change, if there is a store, and tells of it.
+    pub(crate) fn tell(
+        &self,
+        context: &mut Context<'_>,
+        change: Change<'_, K, V>,
+        next: &Arc<NextChange<K, V>>,
+    ) -> Outcome {
+        let Some(rows) = &self.rows else { return next.forward(context, change) };
+        let row = rows.key(change.key);
+        rows.set(context, &row, change.new, change.timestamp);
+        next.tell(context, rows.store, || row, change.timestamp, change)
+    }
+}

@@ -1,0 +1,251 @@
+//! Joins of a stream with a table: each event with the row of its key, or with that of a global table's.
+
+use crate::runtime::context::{Context, Next, OnRecord, Outcome, Slot, each_record};
+use crate::datum::{Codec, Datum, Key, Value};
+use crate::runtime::graph::{StoreKind, Traits};
+use crate::held::Held;
+use crate::operators::kstream::{KStream};
+use crate::operators::ktable::{GlobalKTable, KTable};
+use crate::record::{Headers, Record};
+use crate::runtime::changelog_form::{Form};
+use crate::runtime::state::{View, unreadable};
+use crate::window::millis;
+use std::marker::PhantomData;
+use std::ops::Bound;
+use std::sync::Arc;
+use std::time::Duration;
+use types::Timestamp;
+
+/// A table for a stream to be joined with: a `&KTable`, or one for whose updates the events wait.
+pub struct Joined<'t, K, V> {
+    table: &'t KTable<K, V>,
+    grace_ms: Option<i64>,
+}
+
+impl<'t, K, V> From<&'t KTable<K, V>> for Joined<'t, K, V> {
+    fn from(table: &'t KTable<K, V>) -> Joined<'t, K, V> {
+        Joined { table, grace_ms: None }
+    }
+}
+
+impl<K, V> KTable<K, V> {
+    /// For a versioned table: events wait until stream time is so far after theirs, and so find rows that come late.
+    #[must_use]
+    pub fn grace(&self, grace: Duration) -> Joined<'_, K, V> {
+        Joined { table: self, grace_ms: Some(millis(grace)) }
+    }
+}
+
+type Joiner<A, B, R> = Arc<dyn Fn(&A, Option<&B>) -> Option<R> + Send + Sync>;
+
+impl<K: Key, A: Value> KStream<K, A> {
+    /// Each event with the table's row of its key. Events without one are left out.
+    #[must_use]
+    pub fn join_table<'t, B: Datum, R: Send + Sync + 'static>(
+        &self,
+        table: impl Into<Joined<'t, K, B>>,
+        join: impl Fn(&A::Some, &B) -> R + Send + Sync + 'static,
+    ) -> KStream<K, R> {
+        self.look_up(table.into(), false, Arc::new(move |a: &A::Some, b: Option<&B>| Some(join(a, b?))))
+    }
+
+    /// Each event with the table's row of its key, if there is one.
+    #[must_use]
+    pub fn left_join_table<'t, B: Datum, R: Send + Sync + 'static>(
+        &self,
+        table: impl Into<Joined<'t, K, B>>,
+        join: impl Fn(&A::Some, Option<&B>) -> R + Send + Sync + 'static,
+    ) -> KStream<K, R> {
+        self.look_up(table.into(), true, Arc::new(move |a: &A::Some, b: Option<&B>| Some(join(a, b))))
+    }
+
+    /// Each event with a global table's row of the key that `select` gives. Events without one are left out.
+    #[must_use]
+    pub fn join_global_table<K2: Datum, S: Value<Some = K2>, B: Datum, R: Send + Sync + 'static>(
+        &self,
+        table: &GlobalKTable<K2, B>,
+        select: impl Fn(Option<&K>, &A::Some) -> S + Send + Sync + 'static,
+        join: impl Fn(&A::Some, &B) -> R + Send + Sync + 'static,
+    ) -> KStream<K, R> {
+        self.look_up_global(table, select, false, Arc::new(move |a: &A::Some, b: Option<&B>| Some(join(a, b?))))
+    }
+
+    /// Each event with a global table's row of the key that `select` gives, if there is one.
+    #[must_use]
+    pub fn left_join_global_table<K2: Datum, S: Value<Some = K2>, B: Datum, R: Send + Sync + 'static>(
+        &self,
+        table: &GlobalKTable<K2, B>,
+        select: impl Fn(Option<&K>, &A::Some) -> S + Send + Sync + 'static,
+        join: impl Fn(&A::Some, Option<&B>) -> R + Send + Sync + 'static,
+    ) -> KStream<K, R> {
+        self.look_up_global(table, select, true, Arc::new(move |a: &A::Some, b: Option<&B>| Some(join(a, b))))
+    }
+
+    fn look_up<B: Datum, R: Send + Sync + 'static>(
+        &self,
+        joined: Joined<'_, K, B>,
+        is_left: bool,
+        join: Joiner<A::Some, B, R>,
+    ) -> KStream<K, R> {
+        let Joined { table, grace_ms } = joined;
+        let stream = self.settled(self.given.as_deref());
+        let mut graph = self.graph.borrow_mut();
+        let sources = &stream.sources | &table.sources;
+        graph.copartitioned.push(sources.clone());
+        let prefix = if is_left { "KSTREAM-LEFTJOIN-" } else { "KSTREAM-JOIN-" };
+        let name = graph.name(self.given.as_deref(), prefix);
+        let (view, mut stores) = (table.table.view(), table.table.stores());
+        let waiting = grace_ms.map(|grace_ms| {
+            let remembers = |&store: &usize| match graph.stores[store].kind {
+                StoreKind::Versioned { history_ms } => history_ms >= grace_ms,
+                _ => false,
+            };
+            if !stores.iter().all(remembers) {
+                graph.fail(format!("{name}: events can only wait for a versioned table whose history is as long"));
+            }
+            let store = graph.store(&format!("{name}-Buffer"), StoreKind::KeyValue);
+            graph.stores[store].form = Form::Plain;
+            let changelog = graph.stores[store].changelog;
+            Waiting { store, changelog, grace_ms, now: graph.clock(), number: graph.clock() }
+        });
+        stores.extend(waiting.iter().map(|waiting| waiting.store));
+        let traits = Traits { keeps_null_keys: is_left, ..Traits::default() };
+        let keys = self.keys.clone();
+        let operator = graph.add(&[stream.operator], &name, traits, {
+            let name = name.clone();
+            move |writer| {
+                writer.processor(&name, &writer.parents(), &stores, move |next| {
+                    let (keys, view, join, next) = (keys.clone(), view.clone(), join.clone(), Next::new(next));
+                    Slot::on_record::<K, A>(Lookup { keys, view, join, is_left, waiting, next, types: PhantomData })
+                });
+            }
+        });
+        drop(graph);
+        KStream::new(&self.graph, operator, name, sources, self.keys.clone(), false)
+    }
+
+    fn look_up_global<K2: Datum, S: Value<Some = K2>, B: Datum, R: Send + Sync + 'static>(
+        &self,
+        table: &GlobalKTable<K2, B>,
+        select: impl Fn(Option<&K>, &A::Some) -> S + Send + Sync + 'static,
+        is_left: bool,
+        join: Joiner<A::Some, B, R>,
+    ) -> KStream<K, R> {
+        let mut graph = self.graph.borrow_mut();
+        // Kafka Streams names the inner join so, too.
+        let name = graph.name(self.given.as_deref(), "KSTREAM-LEFTJOIN-");
+        let traits = Traits { keeps_null_keys: is_left, ..Traits::default() };
+        let (view, select) = (table.view.clone(), Arc::new(select));
+        let operator = graph.add(&[self.operator], &name, traits, {
+            let name = name.clone();
+            move |writer| {
+                writer.processor(&name, &writer.parents(), &[], move |next| {
+                    let (select, view, join) = (select.clone(), view.clone(), join.clone());
+                    let next = Next::<K, R>::new(next);
+                    each_record(move |context: &mut Context<'_>, record: Record<'_, K, A>| -> Outcome {
+                        let Some(value) = record.value.some() else {
+                            context.drop_record();
+                            return Ok(());
+                        };
+                        let key = select(record.key, value).into_some();
+                        if key.is_none() && !is_left {
+                            context.drop_record();
+                            return Ok(());
+                        }
+                        let row = key.map(|key| view.get(context, &key)).transpose()?.flatten();
+                        match join(value, row.as_ref().map(|(row, _)| row)) {
+                            Some(joined) => next.forward(context, record.with_value(&joined)),
+                            None => Ok(()),
+                        }
+                    })
+                });
+            }
+        });
+        drop(graph);
+        KStream::new(&self.graph, operator, name, self.sources.clone(), self.keys.clone(), self.is_rekeyed)
+    }
+}
+
+struct Lookup<K, A: Value, B, R> {
+    keys: Codec<K>,
+    view: Arc<dyn View<K, B>>,
+    join: Joiner<A::Some, B, R>,
+    is_left: bool,
+    waiting: Option<Waiting>,
+    next: Next<K, R>,
+    types: PhantomData<fn(A)>,
+}
+
+/// Events that wait for late updates of the table, by time, key and number.
+#[derive(Clone, Copy)]
+struct Waiting {
+    store: usize,
+    changelog: usize,
+    grace_ms: i64,
+    now: usize,
+    number: usize,
+}
+
+impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> OnRecord<K, A> for Lookup<K, A, B, R> {
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, A>) -> Outcome {
+        let value = record.value.some().filter(|_| record.key.is_some() || self.is_left);
+        let Some(value) = value else {
+            context.drop_record();
+            return Ok(());
+        };
+        let record = record.with_value(value);
+        match (self.waiting, record.key) {
+            (Some(waiting), Some(key)) if record.timestamp.0 >= context.clocks[waiting.now] - waiting.grace_ms => {
+                self.hold(context, waiting, key, record);
+                self.release(context, waiting)
+            }
+            _ => self.join(context, record),
+        }
+    }
+}
+
+impl<K: Key, A: Value, B: Datum, R: Send + Sync + 'static> Lookup<K, A, B, R> {
+    fn join(&self, context: &mut Context<'_>, record: Record<'_, K, A::Some>) -> Outcome {
+        let row = record.key.map(|key| self.view.get_as_of(context, key, record.timestamp)).transpose()?.flatten();
+        match (self.join)(record.value, row.as_ref().map(|(row, _)| row)) {
+            Some(joined) => self.next.forward(context, record.with_value(&joined)),
+            None => Ok(()),
+        }
+    }
+
+    fn hold(&self, context: &mut Context<'_>, waiting: Waiting, key: &K, record: Record<'_, K, A::Some>) {
+        context.advance(waiting.now, record.timestamp);
+        let number = (context.clocks[waiting.number].max(0) + 1) & i64::from(i32::MAX);
+        context.clocks[waiting.number] = number;
+        let mut row = [&[0][..], &record.timestamp.0.to_be_bytes()].concat();
+        self.keys.encode(key, &mut row);
+        row.extend_from_slice(&(number as u32).to_be_bytes());
+        let mut new = Vec::new();
+        record.value.encode(&mut new);
+        let (timestamp, headers) = (record.timestamp, record.headers.clone());
+        let (topic, offset) = (context.topic().to_owned(), context.origin.offset);
+        let held = Held { timestamp, topic, offset, headers, prior: None, old: None, new: Some(new) };
+        let held = held.encode(context.partition, Timestamp(0));
+        context.log(waiting.changelog, &row, Some(&held), Timestamp::NONE, Headers::NONE);
+        context.rows_mut(waiting.store).put(&row, Some(&[&held]));
+    }
+
+    /// Joins the events that have waited long enough, in the order of their times.
+    fn release(&self, context: &mut Context<'_>, waiting: Waiting) -> Outcome {
+        let until = context.clocks[waiting.now] - waiting.grace_ms;
+        while let Some((row, value)) = context.rows(waiting.store).first(Bound::Unbounded) {
+            let held = Held::decode(&value).map_err(unreadable)?;
+            if held.timestamp.0 > until {
+                break;
+            }
+            let key = self.keys.decode(&row[9..row.len() - 4]).map_err(unreadable)?;
+            let value = A::Some::decode(held.new.as_deref().unwrap_or_default()).map_err(unreadable)?;
+            let (timestamp, headers) = (held.timestamp, &held.headers);
+            let record = Record { key: Some(&key), value: &value, timestamp, headers };
+            context.resume(&held, |context| self.join(context, record))?;
+            context.log(waiting.changelog, &row, None, Timestamp::NONE, Headers::NONE);
+            context.rows_mut(waiting.store).put(&row, None);
+        }
+        Ok(())
+    }
+}

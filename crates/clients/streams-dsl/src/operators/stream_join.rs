@@ -1,0 +1,400 @@
+//! Joins of two streams: events with equal keys that are close in time.
+//!
+//! Each side keeps its events for the length of the window and looks into the store of the other. Where an event
+//! without a partner has a result, too, it waits in a third store until none can come any more.
+
+use crate::runtime::context::{Context, Next, OnRecord, Outcome, Slot, each_record};
+use crate::datum::{Codec, Datum, Key, Value};
+use crate::runtime::graph::{Graph, StoreKind, Traits};
+use crate::operators::kstream::{KStream};
+use crate::record::{Headers, Record};
+use crate::runtime::changelog_form::{Form, InChangelog};
+use crate::runtime::state::{Segments, parts, unreadable};
+use crate::window::JoinWindows;
+use std::marker::PhantomData;
+use std::ops::Bound;
+use std::sync::Arc;
+use types::Timestamp;
+
+type Joiner<A, B, R> = Arc<dyn Fn(Option<&A>, Option<&B>) -> R + Send + Sync>;
+
+const BOTH: &str = "an inner join has both values";
+const LEFT: &str = "a left join has the left value";
+
+#[derive(Clone, Copy)]
+struct Kind {
+    /// Events of this stream have a result without a partner.
+    left_alone: bool,
+    /// Events of the other stream have a result without a partner.
+    right_alone: bool,
+}
+
+impl<K: Key, A: Value> KStream<K, A> {
+    /// Pairs of events of both streams with equal keys, at most as far apart as `windows` says. Events without key or
+    /// value have none.
+    #[must_use]
+    pub fn join<B: Value, R: Send + Sync + 'static>(
+        &self,
+        other: &KStream<K, B>,
+        join: impl Fn(&A::Some, &B::Some) -> R + Send + Sync + 'static,
+        windows: JoinWindows,
+    ) -> KStream<K, R> {
+        let join = move |a: Option<&A::Some>, b: Option<&B::Some>| join(a.expect(BOTH), b.expect(BOTH));
+        self.join_streams(other, Kind { left_alone: false, right_alone: false }, Arc::new(join), windows)
+    }
+
+    /// The same, and each event of this stream that has no partner, once none can come any more.
+    #[must_use]
+    pub fn left_join<B: Value, R: Send + Sync + 'static>(
+        &self,
+        other: &KStream<K, B>,
+        join: impl Fn(&A::Some, Option<&B::Some>) -> R + Send + Sync + 'static,
+        windows: JoinWindows,
+    ) -> KStream<K, R> {
+        let join = move |a: Option<&A::Some>, b: Option<&B::Some>| join(a.expect(LEFT), b);
+        self.join_streams(other, Kind { left_alone: true, right_alone: false }, Arc::new(join), windows)
+    }
+
+    /// The same, and each event of either stream that has no partner, once none can come any more.
+    #[must_use]
+    pub fn outer_join<B: Value, R: Send + Sync + 'static>(
+        &self,
+        other: &KStream<K, B>,
+        join: impl Fn(Option<&A::Some>, Option<&B::Some>) -> R + Send + Sync + 'static,
+        windows: JoinWindows,
+    ) -> KStream<K, R> {
+        self.join_streams(other, Kind { left_alone: true, right_alone: true }, Arc::new(join), windows)
+    }
+
+    fn join_streams<B: Value, R: Send + Sync + 'static>(
+        &self,
+        other: &KStream<K, B>,
+        kind: Kind,
+        join: Joiner<A::Some, B::Some, R>,
+        windows: JoinWindows,
+    ) -> KStream<K, R> {
+        let given = self.given.as_deref();
+        let topic = |suffix: &str| given.map(|name| format!("{name}{suffix}"));
+        let left = self.settled(topic("-left").as_deref());
+        let right = other.settled(topic("-right").as_deref());
+        let mut graph = self.graph.borrow_mut();
+        let sources = &left.sources | &right.sources;
+        graph.copartitioned.push(sources.clone());
+        let names = Names::new(&mut graph, given, kind);
+        let keeps = Sides {
+            left: names.store(&mut graph, 0, windows),
+            right: names.store(&mut graph, 1, windows),
+            lonely: (kind.left_alone && !windows.eager).then(|| Lonely::new(&mut graph, &names.numbered[0])),
+            now: graph.clock(),
+        };
+        let keys = self.keys.clone();
+        keep::<K, A>(&mut graph, left.operator, &names.windowed[0], keeps.left, keys.clone());
+        keep::<K, B>(&mut graph, right.operator, &names.windowed[1], keeps.right, keys.clone());
+        let traits = Traits { keeps_null_keys: kind.left_alone, ..Traits::default() };
+        let merge = names.merge.clone();
+        let operator = graph.add(&[left.operator, right.operator], &merge, traits, move |writer| {
+            let Names { windowed: [this_above, other_above], joins, merge, .. } = names;
+            let [this, other] = &joins;
+            let lonely = keeps.lonely.iter().map(|lonely| lonely.store);
+            let reversed: Joiner<B::Some, A::Some, R> = {
+                let join = join.clone();
+                Arc::new(move |b, a| join(a, b))
+            };
+            let left_side = Side::<K, A, B, R>::new(keeps, windows, (true, kind.left_alone), join, keys.clone());
+            let right_side = Side::<K, B, A, R>::new(keeps, windows, (false, kind.right_alone), reversed, keys);
+            let stores: Vec<usize> = [keeps.right.store].into_iter().chain(lonely.clone()).collect();
+            writer.processor(this, &[this_above], &stores, left_side.make());
+            let stores: Vec<usize> = [keeps.left.store].into_iter().chain(lonely).collect();
+            writer.processor(other, &[other_above], &stores, right_side.make());
+            writer.processor(&merge, &joins, &[], |next| {
+                let next = Next::<K, R>::new(next);
+                each_record(move |context, record: Record<'_, K, R>| next.forward(context, record))
+            });
+        });
+        drop(graph);
+        KStream::new(&self.graph, operator, merge, sources, self.keys.clone(), false)
+    }
+}
+
+/// The names of a join's nodes and stores, in the order in which Kafka Streams numbers them.
+struct Names {
+    windowed: [String; 2],
+    /// The numbered names of the joins, after which the stores are named even if the joins have names of their own.
+    numbered: [String; 2],
+    joins: [String; 2],
+    merge: String,
+}
+
+impl Names {
+    fn new(graph: &mut Graph, given: Option<&str>, kind: Kind) -> Names {
+        let windowed =
+            ["-this-windowed", "-other-windowed"].map(|suffix| graph.suffixed(given, suffix, "KSTREAM-WINDOWED-"));
+        let this = if kind.right_alone { ("OUTERTHIS", "-outer-this-join") } else { ("JOINTHIS", "-this-join") };
+        let other = if kind.left_alone { ("OUTEROTHER", "-outer-other-join") } else { ("JOINOTHER", "-other-join") };
+        let numbered = [this, other].map(|(name, _)| graph.number(&format!("KSTREAM-{name}-")));
+        let named = |at: usize, suffix| given.map_or_else(|| numbered[at].clone(), |name| format!("{name}{suffix}"));
+        let joins = [named(0, this.1), named(1, other.1)];
+        Names { windowed, merge: graph.suffixed(given, "-merge", "KSTREAM-MERGE-"), numbered, joins }
+    }
+
+    fn store(&self, graph: &mut Graph, side: usize, windows: JoinWindows) -> Numbered {
+        let name = format!("{}-store", self.numbered[side]);
+        let number = graph.clock();
+        Numbered { rows: Segments::new(graph, &name, windows.retention_ms(), InChangelog::Events { number }), number }
+    }
+}
+
+#[derive(Clone, Copy)]
+struct Sides {
+    left: Numbered,
+    right: Numbered,
+    lonely: Option<Lonely>,
+    /// The greatest time of an event of either stream.
+    now: usize,
+}
+
+/// Events by key and time. Several may have both in common, so each has a number.
+#[derive(Clone, Copy)]
+struct Numbered {
+    rows: Segments,
+    number: usize,
+}
+
+impl std::ops::Deref for Numbered {
+    type Target = Segments;
+
+    fn deref(&self) -> &Segments {
+        &self.rows
+    }
+}
+
+/// Adds the node that keeps one side's events. It passes each on before it keeps it, so that a stream joined with
+/// itself does not find it.
+fn keep<K: Key, V: Value>(graph: &mut Graph, above: usize, name: &str, store: Numbered, keys: Codec<K>) {
+    let name = name.to_owned();
+    graph.add(&[above], &name.clone(), Traits::default(), move |writer| {
+        writer.processor(&name, &writer.parents(), &[store.store], move |next| {
+            let (keys, next) = (keys.clone(), Next::<K, V>::new(next));
+            each_record(move |context: &mut Context<'_>, record: Record<'_, K, V>| -> Outcome {
+                next.forward(context, record)?;
+                let Some(key) = record.key else { return Ok(()) };
+                let (mut row, mut bytes) = (Vec::new(), Vec::new());
+                keys.encode(key, &mut row);
+                let value = record.value.some().map(|value| {
+                    value.encode(&mut bytes);
+                    (&[][..], &bytes[..])
+                });
+                // Kafka numbers events from 1, also those without a value, which it does not keep.
+                let number = (context.clocks[store.number].max(0) + 1) & i64::from(i32::MAX);
+                context.clocks[store.number] = number;
+                let number = (number as u32).to_be_bytes();
+                let at = (record.timestamp, record.headers);
+                store.put(context, (&row, record.timestamp.0, &number), value, at);
+                store.forget(context, i64::MAX);
+                Ok(())
+            })
+        });
+    });
+}
+
+/// Events that wait for a partner, by time, side and key. A row has all that have these in common, in Kafka's form of a
+/// list.
+#[derive(Clone, Copy)]
+struct Lonely {
+    store: usize,
+    changelog: usize,
+    /// The time of an event that waits, before which there is nothing to be done; [`UNKNOWN`] where none waits, and
+    /// after a restart.
+    ///
+    /// After a look at the events that wait it is that of the last one looked at, as in Kafka Streams, and so the
+    /// others may wait longer.
+    oldest: usize,
+}
+
+const UNKNOWN: i64 = -1;
+
+impl Lonely {
+    fn new(graph: &mut Graph, join: &str) -> Lonely {
+        let number = join.rsplit_once('-').map_or("", |(_, number)| number);
+        let store = graph.store(&format!("KSTREAM-OUTERSHARED-{number}-store"), StoreKind::KeyValue);
+        graph.stores[store].form = Form::Plain;
+        Lonely { store, changelog: graph.stores[store].changelog, oldest: graph.clock() }
+    }
+
+    fn key(at: i64, is_left: bool, key: &[u8]) -> Vec<u8> {
+        [&at.to_be_bytes()[..], &[u8::from(is_left)], key].concat()
+    }
+
+    fn add(self, context: &mut Context<'_>, row: &[u8], is_left: bool, value: &impl Datum, at: Timestamp) {
+        const EMPTY: [u8; 5] = [1, 0, 0, 0, 0];
+        let mut list = context.rows(self.store).get(row).map_or(EMPTY.to_vec(), |list| list.into_owned());
+        let count: &mut [u8; 4] = (&mut list[1..5]).try_into().expect("a list begins with its count");
+        *count = (u32::from_be_bytes(*count) + 1).to_be_bytes();
+        let start = list.len();
+        list.extend_from_slice(&[0, 0, 0, 0, u8::from(is_left)]);
+        value.encode(&mut list);
+        let length = u32::try_from(list.len() - start - 4).expect("a value is below 4 GiB");
+        list[start..start + 4].copy_from_slice(&length.to_be_bytes());
+        self.put(context, row, Some(&list), at);
+        let oldest = &mut context.clocks[self.oldest];
+        *oldest = if *oldest == UNKNOWN { at.0 } else { at.0.min(*oldest) };
+    }
+
+    fn put(self, context: &mut Context<'_>, row: &[u8], list: Option<&[u8]>, at: Timestamp) {
+        context.log(self.changelog, row, list, at, Headers::NONE);
+        context.rows_mut(self.store).put(row, list.map(|list| [list]).as_ref().map(|parts| &parts[..]));
+    }
+
+    /// An event has found a partner.
+    fn remove(self, context: &mut Context<'_>, row: &[u8], at: Timestamp) {
+        if context.rows(self.store).get(row).is_some() {
+            self.put(context, row, None, at);
+        }
+    }
+}
+
+/// The values of a list, without the byte that says the side.
+fn values(list: &[u8]) -> impl Iterator<Item = &[u8]> {
+    let mut rest = &list[5..];
+    std::iter::from_fn(move || {
+        let (length, after) = rest.split_first_chunk()?;
+        let (value, after) = after.split_at(u32::from_be_bytes(*length) as usize);
+        rest = after;
+        Some(&value[1..])
+    })
+}
+
+/// Takes the events of one stream, `M`, and looks for partners among those of the other, `O`.
+struct Side<K, M: Value, O: Value, R> {
+    other: Segments,
+    lonely: Option<Lonely>,
+    now: usize,
+    is_left: bool,
+    alone: bool,
+    /// How much earlier and later a partner may be.
+    span: (i64, i64),
+    windows: JoinWindows,
+    keys: Codec<K>,
+    join: Joiner<M::Some, O::Some, R>,
+    next: Next<K, R>,
+    types: PhantomData<fn(M, O)>,
+}
+
+impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
+    fn new(
+        keeps: Sides,
+        windows: JoinWindows,
+        (is_left, alone): (bool, bool),
+        join: Joiner<M::Some, O::Some, R>,
+        keys: Codec<K>,
+    ) -> Side<K, M, O, R> {
+        let (other, span) = match is_left {
+            true => (keeps.right.rows, (windows.before_ms, windows.after_ms)),
+            false => (keeps.left.rows, (windows.after_ms, windows.before_ms)),
+        };
+        let Sides { lonely, now, .. } = keeps;
+        Side { other, lonely, now, is_left, alone, span, windows, keys, join, next: Next::new(&[]), types: PhantomData }
+    }
+
+    fn make(self) -> impl Fn(&[usize]) -> Slot + Send + Sync + 'static {
+        move |next| {
+            let Side { other, lonely, now, is_left, alone, span, windows, types, .. } = self;
+            let (keys, join, next) = (self.keys.clone(), self.join.clone(), Next::new(next));
+            Slot::on_record(Side { other, lonely, now, is_left, alone, span, windows, keys, join, next, types })
+        }
+    }
+
+    /// Tells of events whose last possible partner has not come.
+    fn give_up(&self, context: &mut Context<'_>, lonely: Lonely, now: i64) -> Outcome {
+        let grace_ms = self.windows.grace_ms;
+        let oldest = context.clocks[lonely.oldest];
+        if oldest != UNKNOWN && oldest + self.span.1 + grace_ms >= now {
+            return Ok(());
+        }
+        context.clocks[lonely.oldest] = UNKNOWN;
+        let mut from = Bound::Unbounded;
+        let mut is_open = [false; 2];
+        while let Some((row, list)) = context.rows(lonely.store).first(from.as_ref().map(Vec::as_slice)) {
+            let (at, rest) = row.split_first_chunk().expect("a waiting event begins with its time");
+            let at = i64::from_be_bytes(*at);
+            let is_left = rest[0] == 1;
+            context.clocks[lonely.oldest] = at;
+            if is_open == [true; 2] {
+                break;
+            }
+            let wait_ms = if is_left { self.windows.after_ms } else { self.windows.before_ms };
+            if at + wait_ms + grace_ms >= now {
+                is_open[usize::from(is_left)] = true;
+                if is_open == [true; 2] && values(&list).nth(1).is_some() {
+                    // Kafka Streams looks at each value of a row, and so would stop at this one's second.
+                    break;
+                }
+            } else {
+                let key = self.keys.decode(&rest[1..]).map_err(unreadable)?;
+                for value in values(&list) {
+                    self.tell_alone(context, &key, (is_left, value), Timestamp(at))?;
+                }
+                lonely.put(context, &row, None, Timestamp(now));
+            }
+            from = Bound::Excluded(row);
+        }
+        Ok(())
+    }
+
+    /// The headers of the event that ended the wait are none of the result's.
+    fn tell_alone(
+        &self,
+        context: &mut Context<'_>,
+        key: &K,
+        (is_left, value): (bool, &[u8]),
+        timestamp: Timestamp,
+    ) -> Outcome {
+        let joined = match is_left == self.is_left {
+            true => (self.join)(Some(&M::Some::decode(value).map_err(unreadable)?), None),
+            false => (self.join)(None, Some(&O::Some::decode(value).map_err(unreadable)?)),
+        };
+        self.next.forward(context, Record { key: Some(key), value: &joined, timestamp, headers: Headers::NONE })
+    }
+}
+
+impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> OnRecord<K, M> for Side<K, M, O, R> {
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, M>) -> Outcome {
+        let at = record.timestamp;
+        let now = context.advance(self.now, at);
+        let (key, value) = match (record.key, record.value.some()) {
+            (Some(key), Some(value)) => (key, value),
+            (None, Some(value)) if self.alone => {
+                return self.next.forward(context, record.with_value(&(self.join)(Some(value), None)));
+            }
+            _ => {
+                context.drop_record();
+                return Ok(());
+            }
+        };
+        if let Some(lonely) = self.lonely.filter(|_| at.0 == now) {
+            self.give_up(context, lonely, now)?;
+        }
+        let mut row = Vec::new();
+        self.keys.encode(key, &mut row);
+        let partners = self.other.fetch(context, &row, (at.0 - self.span.0).max(0), at.0 + self.span.1);
+        for (partner, other) in &partners {
+            let (_, time, _) = parts(partner);
+            if let Some(lonely) = self.lonely {
+                lonely.remove(context, &Lonely::key(time, !self.is_left, &row), at);
+            }
+            let other = O::Some::decode(other).map_err(unreadable)?;
+            let joined = (self.join)(Some(value), Some(&other));
+            self.next.forward(context, record.with_value(&joined).at(at.max(Timestamp(time))))?;
+        }
+        if !self.alone || !partners.is_empty() {
+            return Ok(());
+        }
+        match self.lonely.filter(|_| at.0 + self.span.1 >= now) {
+            Some(lonely) => {
+                lonely.add(context, &Lonely::key(at.0, self.is_left, &row), self.is_left, value, at);
+                Ok(())
+            }
+            None => self.next.forward(context, record.with_value(&(self.join)(Some(value), None))),
+        }
+    }
+}

@@ -1,0 +1,433 @@
+//! Events by key and time: what is counted or aggregated of them in windows.
+
+pub(crate) mod session;
+pub(crate) mod time_window;
+pub(crate) mod sliding;
+
+use crate::operators::builder::{Materialized};
+use crate::runtime::context::{Context, NextChange, Outcome, Slot};
+use crate::datum::{Codec, Datum, Key, Value};
+use crate::runtime::graph::{Graph, Traits};
+use crate::operators::grouped::{Aggregated, Fold, KGroupedStream};
+use crate::operators::ktable::{KTable};
+use crate::record::{Change, Headers, Record};
+use crate::runtime::changelog_form::{InChangelog};
+use crate::operators::windowed::session::{Merge, Sessions, merge};
+use crate::operators::windowed::sliding::{Sliding};
+use crate::runtime::state::{Segments, View, parts, timed};
+use crate::fault::{Fault};
+use crate::operators::windowed::time_window::{Aligned};
+use crate::window::{
+    EmitStrategy, SessionWindows, SlidingWindows, TimeWindows, Windowed, session_keys, time_window_keys,
+};
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::marker::PhantomData;
+use std::rc::Rc;
+use std::sync::Arc;
+use types::Timestamp;
+
+/// Windows of a fixed length.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum Windows {
+    /// Tumbling or hopping.
+    Time(TimeWindows),
+    /// Sliding.
+    Sliding(SlidingWindows),
+}
+
+impl From<TimeWindows> for Windows {
+    fn from(windows: TimeWindows) -> Windows {
+        Windows::Time(windows)
+    }
+}
+
+impl From<SlidingWindows> for Windows {
+    fn from(windows: SlidingWindows) -> Windows {
+        Windows::Sliding(windows)
+    }
+}
+
+/// Events by key and window, to be counted or aggregated.
+pub struct TimeWindowedKStream<K, V> {
+    group: KGroupedStream<K, V>,
+    windows: Windows,
+    emit: EmitStrategy,
+}
+
+/// Events by key and session, to be counted or aggregated.
+pub struct SessionWindowedKStream<K, V> {
+    group: KGroupedStream<K, V>,
+    windows: SessionWindows,
+    emit: EmitStrategy,
+}
+
+impl<K: Key, V: Value> KGroupedStream<K, V> {
+    /// Cuts the events into windows of a fixed length.
+    #[must_use]
+    pub fn windowed_by(&self, windows: impl Into<Windows>) -> TimeWindowedKStream<K, V> {
+        TimeWindowedKStream { group: self.clone(), windows: windows.into(), emit: EmitStrategy::OnWindowUpdate }
+    }
+
+    /// Cuts the events into sessions, which end with a gap.
+    #[must_use]
+    pub fn windowed_by_session(&self, windows: SessionWindows) -> SessionWindowedKStream<K, V> {
+        SessionWindowedKStream { group: self.clone(), windows, emit: EmitStrategy::OnWindowUpdate }
+    }
+}
+
+impl<K: Key, V: Value> TimeWindowedKStream<K, V> {
+    /// Says when results are told.
+    #[must_use]
+    pub fn emit_strategy(self, emit: EmitStrategy) -> TimeWindowedKStream<K, V> {
+        TimeWindowedKStream { emit, ..self }
+    }
+
+    /// How many events each key has in each window. A null value counts, except in sliding windows.
+    #[must_use]
+    pub fn count(&self, store: impl Into<Materialized>) -> KTable<Windowed<K>, i64> {
+        let (store, mut graph) = (store.into(), self.group.stream.graph.borrow_mut());
+        let name = match self.windows {
+            Windows::Time(_) => store.name_of_count(&mut graph, "KSTREAM-AGGREGATE-"),
+            Windows::Sliding(_) => store.name(&mut graph, "KSTREAM-AGGREGATE-"),
+        };
+        drop(graph);
+        self.keep("KSTREAM-AGGREGATE-", &name, Fold::count())
+    }
+
+    /// The values of each key and window, put together two by two.
+    #[must_use]
+    pub fn reduce(
+        &self,
+        reduce: impl Fn(&V::Some, &V) -> V + Send + Sync + 'static,
+        store: impl Into<Materialized>,
+    ) -> KTable<Windowed<K>, V::Some> {
+        let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
+        self.keep("KSTREAM-REDUCE-", &name, Fold::reduce(reduce))
+    }
+
+    /// An aggregate of the values of each key and window.
+    #[must_use]
+    pub fn aggregate<A: Datum, R: Value<Some = A>>(
+        &self,
+        start: impl Fn() -> A + Send + Sync + 'static,
+        add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
+        store: impl Into<Materialized>,
+    ) -> KTable<Windowed<K>, A> {
+        let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
+        self.keep("KSTREAM-AGGREGATE-", &name, Fold::aggregate(start, add))
+    }
+
+    fn keep<A: Datum>(&self, prefix: &str, store: &str, fold: Fold<K, V, A>) -> KTable<Windowed<K>, A> {
+        self.group.keep_windows(prefix, store, (Cut::Fixed(self.windows), self.emit), fold)
+    }
+}
+
+impl<K: Key, V: Value> SessionWindowedKStream<K, V> {
+    /// Says when results are told.
+    #[must_use]
+    pub fn emit_strategy(self, emit: EmitStrategy) -> SessionWindowedKStream<K, V> {
+        SessionWindowedKStream { emit, ..self }
+    }
+
+    /// How many events each key has in each session. A null value counts.
+    #[must_use]
+    pub fn count(&self, store: impl Into<Materialized>) -> KTable<Windowed<K>, i64> {
+        let name = store.into().name_of_count(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
+        let add = |_: &K, so_far: Option<i64>, count: i64| Some(so_far.unwrap_or(0) + count);
+        self.keep("KSTREAM-AGGREGATE-", &name, Fold::count(), Arc::new(add))
+    }
+
+    /// The values of each key and session, put together two by two.
+    #[must_use]
+    pub fn reduce(
+        &self,
+        reduce: impl Fn(&V::Some, &V) -> V + Send + Sync + 'static,
+        store: impl Into<Materialized>,
+    ) -> KTable<Windowed<K>, V::Some> {
+        let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-REDUCE-");
+        let reduce = Arc::new(reduce);
+        let fold = Fold::reduce({
+            let reduce = reduce.clone();
+            move |so_far, value| reduce(so_far, value)
+        });
+        let merge = move |_: &K, so_far: Option<V::Some>, session: V::Some| match so_far {
+            Some(so_far) => reduce(&so_far, &V::from_topic(Some(session))?).into_some(),
+            None => Some(session),
+        };
+        self.keep("KSTREAM-REDUCE-", &name, fold, Arc::new(merge))
+    }
+
+    /// An aggregate of the values of each key and session. `merge` makes one of two when a record joins their sessions.
+    #[must_use]
+    pub fn aggregate<A: Datum, R: Value<Some = A>, S: Value<Some = A>>(
+        &self,
+        start: impl Fn() -> A + Send + Sync + 'static,
+        add: impl Fn(&K, &V, A) -> R + Send + Sync + 'static,
+        join: impl Fn(&K, A, A) -> S + Send + Sync + 'static,
+        store: impl Into<Materialized>,
+    ) -> KTable<Windowed<K>, A> {
+        let name = store.into().name(&mut self.group.stream.graph.borrow_mut(), "KSTREAM-AGGREGATE-");
+        let fold = Fold::aggregate(start, add);
+        let merge = merge(fold.start.clone(), join);
+        self.keep("KSTREAM-AGGREGATE-", &name, fold, merge)
+    }
+
+    fn keep<A: Datum>(
+        &self,
+        prefix: &str,
+        store: &str,
+        fold: Fold<K, V, A>,
+        merge: Merge<K, A>,
+    ) -> KTable<Windowed<K>, A> {
+        self.group.keep_windows(prefix, store, (Cut::Sessions(self.windows, merge), self.emit), fold)
+    }
+}
+
+impl<K: Key, V: Value> KGroupedStream<K, V> {
+    fn keep_windows<A: Datum>(
+        &self,
+        prefix: &str,
+        store: &str,
+        cut: (Cut<K, A>, EmitStrategy),
+        fold: Fold<K, V, A>,
+    ) -> KTable<Windowed<K>, A> {
+        let mut graph = self.stream.graph.borrow_mut();
+        let name = graph.name(self.given(), prefix);
+        let table = WindowTable::new(&mut graph, store, self.stream.keys.clone(), cut);
+        let (above, sources) = self.settle(&mut graph, store);
+        let operator = table.put(&mut graph, above, &name, fold);
+        table.below(&self.stream.graph, operator, name, sources)
+    }
+}
+
+/// How events are cut into windows.
+pub(crate) enum Cut<K, A> {
+    Fixed(Windows),
+    Sessions(SessionWindows, Merge<K, A>),
+}
+
+impl<K, A> Clone for Cut<K, A> {
+    fn clone(&self) -> Self {
+        match self {
+            Cut::Fixed(windows) => Cut::Fixed(*windows),
+            Cut::Sessions(windows, merge) => Cut::Sessions(*windows, merge.clone()),
+        }
+    }
+}
+
+/// Aggregates by key and window, to which one or more streams are put.
+pub(crate) struct WindowTable<K, A> {
+    cut: Cut<K, A>,
+    emit: EmitStrategy,
+    grace_ms: i64,
+    keys: Codec<K>,
+    rows: Segments,
+    table: Rc<Aggregated<Windowed<K>, A>>,
+}
+
+impl<K: Key, A: Datum> WindowTable<K, A> {
+    pub(crate) fn new(
+        graph: &mut Graph,
+        store: &str,
+        keys: Codec<K>,
+        (cut, emit): (Cut<K, A>, EmitStrategy),
+    ) -> WindowTable<K, A> {
+        let (retention_ms, grace_ms) = match cut {
+            Cut::Fixed(Windows::Time(TimeWindows { size_ms, grace_ms, .. })) => (size_ms + grace_ms, grace_ms),
+            Cut::Fixed(Windows::Sliding(SlidingWindows { difference_ms, grace_ms })) => {
+                (2 * difference_ms + grace_ms, grace_ms)
+            }
+            Cut::Sessions(SessionWindows { gap_ms, grace_ms }, _) => (gap_ms + grace_ms, gap_ms + grace_ms),
+        };
+        let (has_sessions, form) = match cut {
+            Cut::Fixed(_) => (false, InChangelog::Windows),
+            Cut::Sessions(..) => (true, InChangelog::Sessions),
+        };
+        let rows = Segments::new(graph, store, retention_ms, form);
+        let view = Arc::new(WindowView { rows, keys: keys.clone(), has_sessions, values: PhantomData });
+        let table = Rc::new(Aggregated::new(view, rows.store));
+        WindowTable { cut, emit, grace_ms, keys, rows, table }
+    }
+
+    /// Adds an operator that puts the events from `above` to their windows.
+    pub(crate) fn put<V: Value>(&self, graph: &mut Graph, above: usize, name: &str, fold: Fold<K, V, A>) -> usize {
+        let traits = Traits { versioned: Some(false), grace_ms: Some(self.grace_ms), ..Traits::default() };
+        let (now, told) = (graph.clock(), graph.clock());
+        let WindowTable { cut, emit, keys, rows, table, .. } = self;
+        let (cut, emit, keys, rows, table) = (cut.clone(), *emit, keys.clone(), *rows, table.clone());
+        let node = name.to_owned();
+        graph.add(&[above], name, traits, move |writer| {
+            let tells_old = table.tells_old.get();
+            let parts = Parts { rows, keys, fold, emit, now, told, tells_old };
+            writer.processor(&node, &writer.parents(), &[rows.store], move |next| {
+                let (parts, next) = (parts.clone(), Arc::new(NextChange::new(next)));
+                match cut.clone() {
+                    Cut::Fixed(Windows::Time(windows)) => Slot::on_record(Aligned { windows, parts, next }),
+                    Cut::Fixed(Windows::Sliding(windows)) => Slot::on_record(Sliding { windows, parts, next }),
+                    Cut::Sessions(windows, merge) => Slot::on_record(Sessions { windows, merge, parts, next }),
+                }
+            });
+        })
+    }
+
+    /// The table as those below the operator see it.
+    pub(crate) fn below(
+        &self,
+        graph: &Rc<RefCell<Graph>>,
+        operator: usize,
+        name: String,
+        sources: BTreeSet<String>,
+    ) -> KTable<Windowed<K>, A> {
+        let keys = self.keys.clone();
+        let keys = match self.cut {
+            Cut::Fixed(Windows::Time(windows)) => time_window_keys(keys, windows.size_ms),
+            Cut::Fixed(Windows::Sliding(windows)) => time_window_keys(keys, windows.difference_ms),
+            Cut::Sessions(..) => session_keys(keys),
+        };
+        KTable::new(graph, operator, name, sources, keys, self.table.clone())
+    }
+}
+
+/// The parts of an aggregation that all kinds of windows have in common.
+pub(crate) struct Parts<K, V, A> {
+    pub(crate) rows: Segments,
+    pub(crate) keys: Codec<K>,
+    pub(crate) fold: Fold<K, V, A>,
+    pub(crate) emit: EmitStrategy,
+    /// The greatest time of an event.
+    pub(crate) now: usize,
+    /// The time until which closed windows were told of, where they are told of once.
+    pub(crate) told: usize,
+    pub(crate) tells_old: bool,
+}
+
+impl<K, V, A> Clone for Parts<K, V, A> {
+    fn clone(&self) -> Self {
+        let Parts { rows, emit, now, told, tells_old, .. } = *self;
+        Parts { rows, keys: self.keys.clone(), fold: self.fold.clone(), emit, now, told, tells_old }
+    }
+}
+
+/// After the start of a window stands a number in Kafka's form, which is 0 where windows are not repeated.
+pub(crate) const NUMBER: &[u8] = &[0; 4];
+
+/// A window being updated.
+pub(crate) struct Update<A> {
+    pub(crate) start: i64,
+    pub(crate) end: i64,
+    /// The aggregate before, with its time.
+    pub(crate) was: Option<(A, Timestamp)>,
+}
+
+impl<K: Key, V: Value, A: Datum> Parts<K, V, A> {
+    pub(crate) fn key(&self, key: &K) -> Vec<u8> {
+        let mut bytes = Vec::new();
+        self.keys.encode(key, &mut bytes);
+        bytes
+    }
+
+    /// Puts an event to a window, and tells of it unless that waits for the end.
+    pub(crate) fn update(
+        &self,
+        context: &mut Context<'_>,
+        record: Record<'_, K, V>,
+        (key, row): (&K, &[u8]),
+        next: &Arc<NextChange<Windowed<K>, A>>,
+        update: Update<A>,
+    ) -> Outcome {
+        let Update { start, end, was } = update;
+        let (was, at) = was.unzip();
+        let at = at.map_or(record.timestamp, |at| at.max(record.timestamp));
+        let was = was.or_else(|| (self.fold.start)());
+        let old = if self.tells_old { was.clone() } else { None };
+        let new = (self.fold.add)(key, record.value, was);
+        self.put(context, row, start, new.as_ref(), at);
+        let key = Windowed { key: key.clone(), start: Timestamp(start), end: Timestamp(end) };
+        let (new, old, headers) = (new.as_ref(), old.as_ref(), record.headers);
+        let change = Change { key: &key, new, old, latest: true, timestamp: at, headers };
+        self.tell(context, next, (row, start, NUMBER), at, change)
+    }
+
+    pub(crate) fn put(&self, context: &mut Context<'_>, key: &[u8], start: i64, new: Option<&A>, at: Timestamp) {
+        let (time, mut bytes) = (at.0.to_be_bytes(), Vec::new());
+        let value = new.map(|new| {
+            new.encode(&mut bytes);
+            (&time[..], &bytes[..])
+        });
+        self.set(context, (key, start, NUMBER), value, at);
+    }
+
+    /// Sets or deletes a row; `at` is the time of the changelog's record.
+    pub(crate) fn set(
+        &self,
+        context: &mut Context<'_>,
+        row: (&[u8], i64, &[u8]),
+        value: Option<(&[u8], &[u8])>,
+        at: Timestamp,
+    ) {
+        match self.emit {
+            EmitStrategy::OnWindowUpdate => self.rows.set(context, row, value, at),
+            EmitStrategy::OnWindowClose => self.rows.put(context, row, value, (at, Headers::NONE)),
+        }
+    }
+
+    /// Tells of a change of a row, unless that waits for the end of the window.
+    pub(crate) fn tell(
+        &self,
+        context: &mut Context<'_>,
+        next: &Arc<NextChange<Windowed<K>, A>>,
+        (key, time, rest): (&[u8], i64, &[u8]),
+        logged_at: Timestamp,
+        change: Change<'_, Windowed<K>, A>,
+    ) -> Outcome {
+        if self.emit == EmitStrategy::OnWindowClose {
+            return Ok(());
+        }
+        next.tell(context, self.rows.store, || self.rows.row(key, time, rest), logged_at, change)
+    }
+
+    /// Tells once of the windows that start from `first` to `last`, now that they are closed.
+    ///
+    /// Their results carry no headers: those of the event that closed them are none of theirs.
+    pub(crate) fn tell_closed(
+        &self,
+        context: &mut Context<'_>,
+        next: &Arc<NextChange<Windowed<K>, A>>,
+        (first, last): (i64, i64),
+        size_ms: i64,
+    ) -> Outcome {
+        for (row, value) in self.rows.fetch_all(context, first, last) {
+            let (key, start, _) = parts(&row);
+            let (new, timestamp) = timed::<A>(&value)?;
+            let key = self.keys.decode(key).map_err(crate::runtime::state::unreadable)?;
+            let key = Windowed { key, start: Timestamp(start), end: Timestamp(start + size_ms) };
+            let change =
+                Change { key: &key, new: Some(&new), old: None, latest: true, timestamp, headers: Headers::NONE };
+            next.forward(context, change)?;
+        }
+        Ok(())
+    }
+}
+
+/// The rows of a window table, read by key and window.
+struct WindowView<K, A> {
+    rows: Segments,
+    keys: Codec<K>,
+    /// Rows of sessions lie at their ends, and have no time of their own beside that.
+    has_sessions: bool,
+    values: PhantomData<fn() -> A>,
+}
+
+impl<K, A: Datum> View<Windowed<K>, A> for WindowView<K, A> {
+    fn get(&self, context: &Context<'_>, windowed: &Windowed<K>) -> Result<Option<(A, Timestamp)>, Fault> {
+        let mut key = Vec::new();
+        self.keys.encode(&windowed.key, &mut key);
+        if !self.has_sessions {
+            return self.rows.get(context, &key, windowed.start.0, NUMBER).map(|row| timed(&row)).transpose();
+        }
+        let row = self.rows.get(context, &key, windowed.end.0, &windowed.start.0.to_be_bytes());
+        let value = row.map(|row| A::decode(&row).map_err(crate::runtime::state::unreadable)).transpose()?;
+        Ok(value.map(|value| (value, windowed.end)))
+    }
+}

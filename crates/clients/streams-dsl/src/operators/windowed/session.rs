@@ -1,0 +1,128 @@
+//! Sessions: a record joins all of its key's sessions that are within the gap. They go, and the merged one comes.
+
+use crate::runtime::context::{Context, NextChange, OnRecord, Outcome};
+use crate::datum::{Datum, Key, Value};
+use crate::record::{Change, Headers, Record};
+use crate::runtime::state::{parts, unreadable};
+use crate::window::{EmitStrategy, SessionWindows, Windowed};
+use crate::operators::windowed::{Parts};
+use std::sync::Arc;
+use types::Timestamp;
+
+/// How the aggregate of a session is put to what was merged so far.
+pub(crate) type Merge<K, A> = Arc<dyn Fn(&K, Option<A>, A) -> Option<A> + Send + Sync>;
+
+pub(crate) fn merge<K, A: Datum, R: Value<Some = A>>(
+    start: Arc<dyn Fn() -> Option<A> + Send + Sync>,
+    join: impl Fn(&K, A, A) -> R + Send + Sync + 'static,
+) -> Merge<K, A> {
+    Arc::new(move |key: &K, so_far: Option<A>, session: A| join(key, so_far.or_else(|| start())?, session).into_some())
+}
+
+pub(crate) struct Sessions<K, V, A> {
+    pub(crate) windows: SessionWindows,
+    pub(crate) merge: Merge<K, A>,
+    pub(crate) parts: Parts<K, V, A>,
+    pub(crate) next: Arc<NextChange<Windowed<K>, A>>,
+}
+
+/// A session that a record joins.
+struct Session<A> {
+    start: i64,
+    end: i64,
+    value: A,
+}
+
+impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Sessions<K, V, A> {
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome {
+        let Some(key) = record.key else {
+            context.drop_record();
+            return Ok(());
+        };
+        let at = record.timestamp;
+        let closed = context.advance(self.parts.now, at) - self.windows.grace_ms - self.windows.gap_ms;
+        let row = self.parts.key(key);
+        let found = self.find(context, &row, at.0)?;
+        let start = found.iter().map(|session| session.start).fold(at.0, i64::min);
+        let end = found.iter().map(|session| session.end).fold(at.0, i64::max);
+        if end < closed {
+            context.drop_record();
+            return self.close(context, closed);
+        }
+        let is_new = (start, end) == (at.0, at.0);
+        let mut value = None;
+        for Session { start, end, value: session } in found {
+            if !is_new {
+                self.parts.set(context, (&row, end, &start.to_be_bytes()), None, at);
+                self.tell(context, (key, &row), (start, end), (None, Some(&session)), at)?;
+            }
+            value = (self.merge)(key, value, session);
+        }
+        let value = (self.parts.fold.add)(key, record.value, value.or_else(|| (self.parts.fold.start)()));
+        let mut bytes = Vec::new();
+        let logged = value.as_ref().map(|value| {
+            value.encode(&mut bytes);
+            (&[][..], &bytes[..])
+        });
+        self.parts.set(context, (&row, end, &start.to_be_bytes()), logged, at);
+        self.tell(context, (key, &row), (start, end), (value.as_ref(), None), at)?;
+        self.close(context, closed)
+    }
+}
+
+impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
+    /// The sessions of a key that are within the gap around a time, by their ends.
+    fn find(&self, context: &Context<'_>, key: &[u8], at: i64) -> Result<Vec<Session<A>>, crate::Fault> {
+        let rows = self.parts.rows.fetch(context, key, at - self.windows.gap_ms, i64::MAX);
+        let sessions = rows.iter().map(|(row, value)| {
+            let (_, end, start) = parts(row);
+            (i64::from_be_bytes(start.try_into().expect("a session's row ends with its start")), end, value)
+        });
+        let within = sessions.filter(|(start, ..)| *start <= at + self.windows.gap_ms);
+        within
+            .map(|(start, end, value)| Ok(Session { start, end, value: A::decode(value).map_err(unreadable)? }))
+            .collect()
+    }
+
+    /// A session's changes have the time of its end, and no headers.
+    fn tell(
+        &self,
+        context: &mut Context<'_>,
+        (key, row): (&K, &[u8]),
+        (start, end): (i64, i64),
+        (new, old): (Option<&A>, Option<&A>),
+        logged_at: Timestamp,
+    ) -> Outcome {
+        let old = old.filter(|_| self.parts.tells_old);
+        let key = Windowed { key: key.clone(), start: Timestamp(start), end: Timestamp(end) };
+        let (timestamp, headers) = (key.end, Headers::NONE);
+        let change = Change { key: &key, new, old, latest: true, timestamp, headers };
+        self.parts.tell(context, &self.next, (row, end, &start.to_be_bytes()), logged_at, change)
+    }
+
+    /// Tells of the sessions that have closed, if they are told of once, and forgets what no one needs any more.
+    fn close(&self, context: &mut Context<'_>, closed: i64) -> Outcome {
+        let Parts { rows, emit, told, .. } = &self.parts;
+        if *emit == EmitStrategy::OnWindowUpdate {
+            rows.forget(context, i64::MAX);
+            return Ok(());
+        }
+        let first = context.clocks[*told].max(0);
+        if context.clocks[*told] < closed && first < closed {
+            for (row, value) in rows.fetch_all(context, first, closed - 1) {
+                let (key, end, start) = parts(&row);
+                let start =
+                    Timestamp(i64::from_be_bytes(start.try_into().expect("a session's row ends with its start")));
+                let new = A::decode(&value).map_err(unreadable)?;
+                let key =
+                    Windowed { key: self.parts.keys.decode(key).map_err(unreadable)?, start, end: Timestamp(end) };
+                let (timestamp, headers) = (key.end, Headers::NONE);
+                let change = Change { key: &key, new: Some(&new), old: None, latest: true, timestamp, headers };
+                self.next.forward(context, change)?;
+            }
+            context.advance(*told, Timestamp(closed));
+        }
+        rows.forget(context, context.clocks[*told].max(0));
+        Ok(())
+    }
+}

@@ -1,0 +1,167 @@
+//! Sliding windows: for each record there is one that ends at it, and one that begins right after it if others follow
+//! within the size.
+//!
+//! So a record changes the windows that have it, and makes up to three: its own, the one after it, and the one after
+//! the record before it, which was empty until now.
+
+use crate::runtime::context::{Context, NextChange, OnRecord, Outcome};
+use crate::datum::{Datum, Key, Value};
+use crate::record::{Change, Record};
+use crate::runtime::state::{parts, timed};
+use crate::fault::{Fault};
+use crate::window::{EmitStrategy, SlidingWindows, Windowed};
+use crate::operators::windowed::{NUMBER, Parts, Update};
+use std::sync::Arc;
+use types::Timestamp;
+
+pub(crate) struct Sliding<K, V, A> {
+    pub(crate) windows: SlidingWindows,
+    pub(crate) parts: Parts<K, V, A>,
+    pub(crate) next: Arc<NextChange<Windowed<K>, A>>,
+}
+
+/// An aggregate with the time of its last record.
+type Timed<A> = (A, Timestamp);
+
+/// An event on its way into its windows.
+struct Event<'a, K, V> {
+    record: Record<'a, K, V>,
+    key: &'a K,
+    row: &'a [u8],
+    /// Windows that end before this time take no more events.
+    closed: i64,
+}
+
+impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Sliding<K, V, A> {
+    fn take(&mut self, context: &mut Context<'_>, record: Record<'_, K, V>) -> Outcome {
+        let (Some(key), Some(_)) = (record.key, record.value.some()) else {
+            context.drop_record();
+            return Ok(());
+        };
+        let SlidingWindows { difference_ms, grace_ms } = self.windows;
+        let closed = context.advance(self.parts.now, record.timestamp) - grace_ms;
+        let at = record.timestamp.0;
+        if at + difference_ms < closed {
+            context.drop_record();
+            return Ok(());
+        }
+        let event = Event { record, key, row: &self.parts.key(key), closed };
+        if at < difference_ms {
+            // The first window begins at 0 and not before it; such an event closes nothing.
+            return self.put_early(context, &event);
+        }
+        self.put(context, &event)?;
+        self.close(context, closed)
+    }
+}
+
+impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
+    fn windows_of(&self, context: &Context<'_>, key: &[u8], to: i64) -> Result<Vec<(i64, Timed<A>)>, Fault> {
+        let from = (to - 1 - 2 * self.windows.difference_ms).max(0);
+        let rows = self.parts.rows.fetch(context, key, from, to);
+        rows.iter().map(|(row, value)| Ok((parts(row).1, timed(value)?))).collect()
+    }
+
+    fn put(&self, context: &mut Context<'_>, event: &Event<'_, K, V>) -> Outcome {
+        let (at, size) = (event.record.timestamp.0, self.windows.difference_ms);
+        let windows = self.windows_of(context, event.row, at + 1)?;
+        let (mut before, mut after, mut previous) = (None, None, None);
+        let (mut has_own, mut has_after) = (false, false);
+        for (start, window) in windows.iter().rev() {
+            if *start == at + 1 {
+                has_after = true;
+                continue;
+            }
+            if start + size < at {
+                (before, previous) = (Some(window), Some(window.1.0));
+                break;
+            }
+            self.update(context, event, *start, Some(window.clone()))?;
+            if start + size > at {
+                after = after.or(Some(window));
+                continue;
+            }
+            has_own = true;
+            if window.1.0 >= at {
+                // Another event has the same time, and all windows are there.
+                return Ok(());
+            }
+            previous = Some(window.1.0);
+        }
+        let is_missing = |start: &i64| !windows.iter().any(|(known, _)| known == start);
+        if let Some(start) = previous.map(|previous| previous + 1).filter(is_missing).filter(|start| start + size >= at)
+        {
+            self.update(context, event, start, None)?;
+        }
+        if !has_own {
+            let overlapping = before.filter(|_| previous.is_some_and(|previous| at - size <= previous));
+            let value = overlapping.map(|(value, _)| (value.clone(), event.record.timestamp));
+            self.update(context, event, at - size, value)?;
+        }
+        self.begin_after(context, event, after.filter(|_| !has_after))
+    }
+
+    fn put_early(&self, context: &mut Context<'_>, event: &Event<'_, K, V>) -> Outcome {
+        let at = event.record.timestamp.0;
+        let windows = self.windows_of(context, event.row, at + 1)?;
+        let (mut first, mut after, mut previous) = (None, None, None);
+        let mut has_after = false;
+        for (start, window) in &windows {
+            if *start == 0 {
+                first = Some(window);
+                previous = Some(window.1.0).filter(|last| *last < at);
+            } else if *start <= at {
+                after = Some(window);
+                self.update(context, event, *start, Some(window.clone()))?;
+            } else {
+                has_after = true;
+            }
+        }
+        let after = after.or(first.filter(|(_, last)| last.0 > at));
+        self.begin_after(context, event, after.filter(|_| !has_after))?;
+        let is_missing = |start: &i64| !windows.iter().any(|(known, _)| known == start);
+        if let Some(start) = previous.map(|previous| previous + 1).filter(is_missing) {
+            self.update(context, event, start, None)?;
+        }
+        self.update(context, event, 0, first.cloned())
+    }
+
+    /// Begins the window right after the event, if later ones are there: it has what they have.
+    fn begin_after(&self, context: &mut Context<'_>, event: &Event<'_, K, V>, later: Option<&Timed<A>>) -> Outcome {
+        let start = event.record.timestamp.0 + 1;
+        let Some((value, last)) = later.filter(|(_, last)| last.0 >= start) else { return Ok(()) };
+        self.parts.put(context, event.row, start, Some(value), *last);
+        let end = Timestamp(start + self.windows.difference_ms);
+        let key = Windowed { key: event.key.clone(), start: Timestamp(start), end };
+        let (timestamp, headers) = (*last, event.record.headers);
+        let change = Change { key: &key, new: Some(value), old: None, latest: true, timestamp, headers };
+        self.parts.tell(context, &self.next, (event.row, start, NUMBER), timestamp, change)
+    }
+
+    fn update(&self, context: &mut Context<'_>, event: &Event<'_, K, V>, start: i64, was: Option<Timed<A>>) -> Outcome {
+        let end = start + self.windows.difference_ms;
+        if end < event.closed {
+            context.drop_record();
+            return Ok(());
+        }
+        let update = Update { start, end, was };
+        self.parts.update(context, event.record, (event.key, event.row), &self.next, update)
+    }
+
+    /// Tells of the windows that have closed, if they are told of once, and forgets what no one needs any more.
+    fn close(&self, context: &mut Context<'_>, closed: i64) -> Outcome {
+        let (parts, size) = (&self.parts, self.windows.difference_ms);
+        if parts.emit == EmitStrategy::OnWindowUpdate {
+            parts.rows.forget(context, i64::MAX);
+            return Ok(());
+        }
+        let untold = |told: i64| (told - size).max(0);
+        let told = context.clocks[parts.told];
+        if told < closed && closed > size {
+            parts.tell_closed(context, &self.next, (untold(told), closed - size - 1), size)?;
+            context.advance(parts.told, Timestamp(closed));
+        }
+        parts.rows.forget(context, untold(context.clocks[parts.told]));
+        Ok(())
+    }
+}

@@ -1,0 +1,150 @@
+//! The record cache: a task that has one tells of a changed row when it commits, once, however often the row has
+//! changed.
+//!
+//! So the operators below get fewer changes, and the changelog fewer records.
+
+use crate::runtime::context::{Context, NextChange, Origin, Outcome};
+use crate::datum::{Datum, Key};
+use crate::record::{Change, Headers};
+use crate::runtime::changelog_form::{logged};
+use crate::row_map::RowMap;
+use std::any::Any;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use types::Timestamp;
+
+/// Changes that wait.
+#[derive(Default)]
+pub(crate) struct Cache {
+    stores: BTreeMap<usize, OfStore>,
+    /// Counts the changes, so that they are told in the order in which they came.
+    number: u64,
+}
+
+/// The changes of one store.
+#[derive(Default)]
+struct OfStore {
+    /// The index of each row in `waiting`. Both have the rows in the same order.
+    indexes: RowMap,
+    waiting: Vec<Waiting>,
+}
+
+impl OfStore {
+    fn find(&mut self, row: &[u8]) -> Option<&mut Waiting> {
+        let index = self.indexes.get(row)??.try_into().expect("an index is stored whole");
+        Some(&mut self.waiting[usize::from_ne_bytes(index)])
+    }
+}
+
+struct Waiting {
+    /// The row was there before its first change.
+    was_there: bool,
+    number: u64,
+    /// A [`Pending`] of the row's types, once the operator has told of the change.
+    change: Option<Box<dyn Tell>>,
+}
+
+/// A change that waits, without its types.
+trait Tell: Any + Send {
+    fn tell(&self, context: &mut Context<'_>) -> Outcome;
+    fn is_deletion(&self) -> bool;
+    /// The time of the changelog's record.
+    fn logged_at(&self) -> Timestamp;
+}
+
+struct Pending<K, V> {
+    key: K,
+    new: Option<V>,
+    /// The row as it was told last.
+    old: Option<V>,
+    timestamp: Timestamp,
+    logged_at: Timestamp,
+    headers: Headers,
+    origin: Origin,
+    next: Arc<NextChange<K, V>>,
+}
+
+impl<K: Key, V: Datum> Tell for Pending<K, V> {
+    fn tell(&self, context: &mut Context<'_>) -> Outcome {
+        let Pending { key, timestamp, headers, .. } = self;
+        let (new, old, timestamp) = (self.new.as_ref(), self.old.as_ref(), *timestamp);
+        context.origin = self.origin;
+        self.next.forward(context, Change { key, new, old, latest: true, timestamp, headers })
+    }
+
+    fn is_deletion(&self) -> bool {
+        self.new.is_none()
+    }
+
+    fn logged_at(&self) -> Timestamp {
+        self.logged_at
+    }
+}
+
+impl Cache {
+    pub(crate) fn len(&self) -> usize {
+        self.stores.values().map(|store| store.waiting.len()).sum()
+    }
+
+    pub(crate) fn clear(&mut self) {
+        self.stores.clear();
+    }
+
+    /// Notes that a row is about to change. `is_there` is only asked at the row's first change.
+    pub(crate) fn note(&mut self, store: usize, row: &[u8], is_there: impl FnOnce() -> bool) {
+        let OfStore { indexes, waiting } = self.stores.entry(store).or_default();
+        if indexes.get(row).is_none() {
+            indexes.insert(row, Some(&waiting.len().to_ne_bytes()));
+            waiting.push(Waiting { was_there: is_there(), number: 0, change: None });
+        }
+    }
+}
+
+/// Tells of all changes that wait, and of those that follow from them: store by store, and within a store in the order
+/// in which they came.
+pub(crate) fn tell_all(context: &mut Context<'_>) -> Outcome {
+    while let Some((store, of_store)) = context.cache.as_mut().and_then(|cache| cache.stores.pop_first()) {
+        let mut changes: Vec<_> = of_store.indexes.iter().map(|(row, _)| row).zip(of_store.waiting).collect();
+        changes.sort_by_key(|(_, waiting)| waiting.number);
+        for (row, Waiting { was_there, change, .. }) in changes {
+            // No one has heard of a row that came and went.
+            let Some(change) = change.filter(|change| was_there || !change.is_deletion()) else { continue };
+            let stored = context.rows(store).get(row).map(std::borrow::Cow::into_owned);
+            let spec = &context.specs[store];
+            let (key, value) = logged(spec, row, stored.as_deref());
+            context.log(spec.changelog, &key, value, change.logged_at(), Headers::NONE);
+            change.tell(context)?;
+        }
+    }
+    Ok(())
+}
+
+impl<K: Key, V: Datum> NextChange<K, V> {
+    /// Tells of a change of a stored row: now, or when the task commits if it has a cache. `logged_at` is the time of
+    /// the changelog's record.
+    pub(crate) fn tell(
+        self: &Arc<Self>,
+        context: &mut Context<'_>,
+        store: usize,
+        row: impl FnOnce() -> Vec<u8>,
+        logged_at: Timestamp,
+        change: Change<'_, K, V>,
+    ) -> Outcome {
+        let Some(cache) = &mut context.cache else { return self.forward(context, change) };
+        cache.number += 1;
+        let waiting = cache.stores.get_mut(&store).and_then(|store| store.find(&row()));
+        let waiting = waiting.expect("a row is noted before it changes");
+        waiting.number = cache.number;
+        let told = waiting.change.take().map(|before| before as Box<dyn Any>);
+        let old = match told.map(|before| before.downcast::<Pending<K, V>>()) {
+            Some(Ok(before)) => before.old,
+            // The processors below were never told of a row that was not there, nor of the aggregate of no value.
+            _ => change.old.filter(|_| waiting.was_there).cloned(),
+        };
+        let Change { key, new, timestamp, headers, .. } = change;
+        let (key, new, headers, next) = (key.clone(), new.cloned(), headers.clone(), self.clone());
+        let origin = context.origin;
+        waiting.change = Some(Box::new(Pending { key, new, old, timestamp, logged_at, headers, origin, next }));
+        Ok(())
+    }
+}

@@ -1,0 +1,423 @@
+//! A topology that is being built: operators with their names, as Kafka Streams numbers them, and the order in which
+//! they are made.
+//!
+//! Kafka Streams builds twice, and so does this. The first pass is the calls of the user, which take numbers for names.
+//! The second one, [`Graph::write`], runs when all calls were made: only then is it known which tables need a store and
+//! which have to tell old rows. The order of the second pass decides in which order an operator's children get a
+//! record, and how sub-topologies are numbered.
+
+use crate::runtime::context::{Slot};
+use crate::runtime::context::{Schedule};
+use crate::runtime::changelog_form::{Form};
+use crate::runtime::source::{Extractor, Source};
+use regex::Regex;
+use std::cmp::Reverse;
+use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
+
+/// A topology that cannot run, with the cause and the fix.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Invalid(pub String);
+
+/// An operator as the user's calls made it. It becomes one or more [`Node`]s.
+pub(crate) struct Operator {
+    pub(crate) name: String,
+    parents: Vec<usize>,
+    children: Vec<usize>,
+    priority: usize,
+    pub(crate) traits: Traits,
+    write: Option<Write>,
+}
+
+type Write = Box<dyn FnOnce(&mut Writer<'_>)>;
+
+/// The properties of an operator that others ask for.
+#[derive(Clone, Debug, Default)]
+pub(crate) struct Traits {
+    /// The topic of a stream's source. Two sources of one topic become one.
+    pub(crate) source_topic: Option<String>,
+    /// A left or outer join of a stream: records without a key have to reach it.
+    pub(crate) keeps_null_keys: bool,
+    /// Whether the rows are those of a versioned store; `None` takes it from the parents.
+    pub(crate) versioned: Option<bool>,
+    /// How long after its end a window takes late records, in milliseconds.
+    pub(crate) grace_ms: Option<i64>,
+}
+
+/// A store that operators may use.
+#[derive(Clone, Debug)]
+pub(crate) struct StoreSpec {
+    pub(crate) name: String,
+    pub(crate) kind: StoreKind,
+    /// The topic that has every change of it, by [`Graph::topic`].
+    pub(crate) changelog: usize,
+    pub(crate) form: Form,
+}
+
+/// How a store's changelog is to be made.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum StoreKind {
+    /// Rows by key: `cleanup.policy=compact`.
+    KeyValue,
+    /// Rows by key with their past versions: compacted, and nothing of the last so many milliseconds.
+    Versioned {
+        /// `min.compaction.lag.ms`.
+        history_ms: i64,
+    },
+    /// Windows or sessions: `cleanup.policy=compact,delete`.
+    Windowed {
+        /// `retention.ms`, without the day that Kafka Streams adds.
+        retention_ms: i64,
+    },
+    /// Changes that are held back, and written when the task commits.
+    Suppressed,
+}
+
+/// A topic that a topology reads or writes.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) struct Topic {
+    pub(crate) name: String,
+    /// Made for this application: its name begins with the application's id.
+    pub(crate) internal: bool,
+}
+
+pub(crate) struct Graph {
+    numbers: usize,
+    priorities: usize,
+    pub(crate) operators: Vec<Operator>,
+    pub(crate) stores: Vec<StoreSpec>,
+    pub(crate) topics: Vec<Topic>,
+    /// The patterns that are read, each by the place in `topics` that stands for all topics that match it.
+    pub(crate) patterns: BTreeMap<usize, Regex>,
+    /// By the name of the topic or the pattern, as it was given.
+    pub(crate) extractors: BTreeMap<String, Extractor>,
+    /// How many clocks the operators keep.
+    pub(crate) clocks: usize,
+    /// Names of sources whose topics need the same number of partitions.
+    pub(crate) copartitioned: Vec<BTreeSet<String>>,
+    /// The first fault; those after it often follow from it.
+    invalid: Option<Invalid>,
+}
+
+/// The operator above all sources.
+pub(crate) const ROOT: usize = 0;
+
+impl Graph {
+    pub(crate) fn new() -> Graph {
+        let root = Operator {
+            name: "root".to_owned(),
+            parents: Vec::new(),
+            children: Vec::new(),
+            priority: 0,
+            traits: Traits::default(),
+            write: None,
+        };
+        Graph {
+            numbers: 0,
+            priorities: 0,
+            operators: vec![root],
+            stores: Vec::new(),
+            topics: Vec::new(),
+            patterns: BTreeMap::new(),
+            extractors: BTreeMap::new(),
+            clocks: crate::runtime::context::STREAM_TIME + 1,
+            copartitioned: Vec::new(),
+            invalid: None,
+        }
+    }
+
+    pub(crate) fn fail(&mut self, why: String) {
+        self.invalid.get_or_insert(Invalid(why));
+    }
+
+    /// The next number after `prefix`.
+    pub(crate) fn number(&mut self, prefix: &str) -> String {
+        self.numbers += 1;
+        format!("{prefix}{:010}", self.numbers - 1)
+    }
+
+    /// The given name, or the next number after `prefix`, which is taken either way.
+    pub(crate) fn name(&mut self, given: Option<&str>, prefix: &str) -> String {
+        self.suffixed(given, "", prefix)
+    }
+
+    /// The given name with `suffix`, or the next number after `prefix`, which is taken either way.
+    pub(crate) fn suffixed(&mut self, given: Option<&str>, suffix: &str, prefix: &str) -> String {
+        let numbered = self.number(prefix);
+        given.map_or(numbered, |name| format!("{name}{suffix}"))
+    }
+
+    pub(crate) fn topic(&mut self, name: &str, internal: bool) -> usize {
+        let topic = Topic { name: name.to_owned(), internal };
+        self.topics.iter().position(|known| *known == topic).unwrap_or_else(|| {
+            self.topics.push(topic);
+            self.topics.len() - 1
+        })
+    }
+
+    pub(crate) fn store(&mut self, name: &str, kind: StoreKind) -> usize {
+        let changelog = self.topic(&format!("{name}-changelog"), true);
+        self.stores.push(StoreSpec { name: name.to_owned(), kind, changelog, form: Form::Timed });
+        self.stores.len() - 1
+    }
+
+    pub(crate) fn clock(&mut self) -> usize {
+        self.clocks += 1;
+        self.clocks - 1
+    }
+
+    /// Adds an operator below `parents`. `write` makes its nodes once all calls were made.
+    pub(crate) fn add(
+        &mut self,
+        parents: &[usize],
+        name: &str,
+        traits: Traits,
+        write: impl FnOnce(&mut Writer<'_>) + 'static,
+    ) -> usize {
+        let id = self.operators.len();
+        self.operators.push(Operator {
+            name: name.to_owned(),
+            parents: Vec::new(),
+            children: Vec::new(),
+            priority: 0,
+            traits,
+            write: Some(Box::new(write)),
+        });
+        for &parent in parents {
+            self.link(parent, id);
+        }
+        id
+    }
+
+    /// Puts `child` below `parent`, too. Each link makes the child come later.
+    pub(crate) fn link(&mut self, parent: usize, child: usize) {
+        self.attach(parent, child);
+        self.operators[child].priority = self.priorities;
+        self.priorities += 1;
+    }
+
+    fn attach(&mut self, parent: usize, child: usize) {
+        if !self.operators[parent].children.contains(&child) {
+            self.operators[parent].children.push(child);
+            self.operators[child].parents.push(parent);
+        }
+    }
+
+    /// Several sources of one topic are one: the first takes the children of the others.
+    fn merge_sources(&mut self) {
+        let mut first = BTreeMap::new();
+        for source in self.operators[ROOT].children.clone() {
+            let Some(topic) = self.operators[source].traits.source_topic.clone() else { continue };
+            let main = *first.entry(topic).or_insert(source);
+            if main == source {
+                continue;
+            }
+            self.operators[ROOT].children.retain(|&child| child != source);
+            for child in std::mem::take(&mut self.operators[source].children) {
+                self.operators[child].parents.retain(|&parent| parent != source);
+                self.attach(main, child);
+            }
+        }
+    }
+
+    /// Whether a left or outer join of a stream stands anywhere below.
+    fn keeps_null_keys(&self, above: usize) -> bool {
+        let mut todo = self.operators[above].children.clone();
+        let mut seen = BTreeSet::new();
+        while let Some(id) = todo.pop() {
+            if self.operators[id].traits.keeps_null_keys {
+                return true;
+            }
+            if seen.insert(id) {
+                todo.extend(&self.operators[id].children);
+            }
+        }
+        false
+    }
+
+    /// Whether the rows that `id` tells of are those of a versioned store.
+    fn is_versioned(&self, id: usize) -> bool {
+        let operator = &self.operators[id];
+        operator.traits.versioned.unwrap_or_else(|| {
+            id != ROOT
+                && !operator.parents.is_empty()
+                && operator.parents.iter().all(|&parent| self.is_versioned(parent))
+        })
+    }
+
+    /// How long after its end a window above `id` takes late records; `None` where no window stands above.
+    pub(crate) fn grace_ms(&self, id: usize) -> Option<i64> {
+        let operator = &self.operators[id];
+        if operator.traits.grace_ms.is_some() {
+            return operator.traits.grace_ms;
+        }
+        let above: Option<Vec<i64>> = operator.parents.iter().map(|&parent| self.grace_ms(parent)).collect();
+        above?.into_iter().max()
+    }
+
+    /// The second pass: every operator after all of its parents, and otherwise in the order of the calls.
+    pub(crate) fn write(&mut self) -> Result<(Vec<Node>, Vec<Scheduled>), Invalid> {
+        self.merge_sources();
+        let mut writes: Vec<Option<Write>> = self.operators.iter_mut().map(|operator| operator.write.take()).collect();
+        let invalid = self.invalid.take();
+        let mut writer = Writer { graph: self, nodes: Vec::new(), schedules: Vec::new(), operator: ROOT, invalid };
+        let mut written = vec![false; writes.len()];
+        let mut next = BinaryHeap::from([Reverse((0, ROOT))]);
+        while let Some(Reverse((_, id))) = next.pop() {
+            let operator = &writer.graph.operators[id];
+            if written[id] || !operator.parents.iter().all(|&parent| written[parent]) {
+                continue;
+            }
+            written[id] = true;
+            writer.operator = id;
+            if let Some(write) = writes[id].take() {
+                write(&mut writer);
+            }
+            let operators = &writer.graph.operators;
+            next.extend(operators[id].children.iter().map(|&child| Reverse((operators[child].priority + 1, child))));
+        }
+        match writer.invalid {
+            Some(invalid) => Err(invalid),
+            None => Ok((writer.nodes, writer.schedules)),
+        }
+    }
+}
+
+/// A processor of the running topology.
+pub(crate) struct Node {
+    pub(crate) name: String,
+    pub(crate) role: Role,
+    pub(crate) parents: Vec<usize>,
+    pub(crate) children: Vec<usize>,
+    pub(crate) stores: BTreeSet<usize>,
+}
+
+pub(crate) enum Role {
+    Source {
+        topic: usize,
+        make: MakeSource,
+    },
+    /// Reads a global table, outside of all tasks.
+    GlobalSource {
+        topic: usize,
+    },
+    /// Keeps the rows of a global table.
+    GlobalTable,
+    Processor(Make),
+    Sink {
+        topic: usize,
+        make: Make,
+    },
+}
+
+/// A node that wants to be called without a record.
+pub(crate) struct Scheduled {
+    pub(crate) node: usize,
+    pub(crate) schedule: Schedule,
+    /// When that is next.
+    pub(crate) next: usize,
+}
+
+/// Makes a source for a task, given the numbers of its children.
+pub(crate) type MakeSource = Box<dyn Fn(&[usize]) -> Box<dyn Source> + Send + Sync>;
+
+/// Makes a processor for a task, given the numbers of its children.
+pub(crate) type Make = Box<dyn Fn(&[usize]) -> Slot + Send + Sync>;
+
+/// Takes down the nodes of the operators, in order.
+pub(crate) struct Writer<'g> {
+    graph: &'g Graph,
+    nodes: Vec<Node>,
+    schedules: Vec<Scheduled>,
+    /// The operator that is being written.
+    operator: usize,
+    invalid: Option<Invalid>,
+}
+
+impl Writer<'_> {
+    /// The names of the nodes above this operator.
+    pub(crate) fn parents(&self) -> Vec<String> {
+        let operators = &self.graph.operators;
+        operators[self.operator].parents.iter().map(|&parent| operators[parent].name.clone()).collect()
+    }
+
+    /// Whether records without a key have to pass this operator.
+    pub(crate) fn keeps_null_keys(&self) -> bool {
+        self.graph.keeps_null_keys(self.operator)
+    }
+
+    /// Whether the parent of this name tells of the rows of a versioned store.
+    pub(crate) fn is_versioned(&self, parent: &str) -> bool {
+        let operators = &self.graph.operators;
+        let named = operators[self.operator].parents.iter().find(|&&id| operators[id].name == parent);
+        named.is_some_and(|&id| self.graph.is_versioned(id))
+    }
+
+    pub(crate) fn source(&mut self, name: &str, topic: usize, make: MakeSource) {
+        self.check_source(topic);
+        self.node(name, &[], &[], Role::Source { topic, make });
+    }
+
+    /// A global table: the node that reads it, and the one that keeps it.
+    pub(crate) fn global_table(&mut self, (source, table): (&str, &str), topic: usize, store: usize) {
+        self.check_source(topic);
+        self.node(source, &[], &[], Role::GlobalSource { topic });
+        self.node(table, &[source.to_owned()], &[store], Role::GlobalTable);
+    }
+
+    fn check_source(&mut self, topic: usize) {
+        let is_taken = |node: &Node| match &node.role {
+            Role::Source { topic: other, .. } | Role::GlobalSource { topic: other } => *other == topic,
+            Role::Processor(_) | Role::GlobalTable | Role::Sink { .. } => false,
+        };
+        if self.nodes.iter().any(is_taken) {
+            let topic = &self.graph.topics[topic].name;
+            self.fail(format!(
+                "topic {topic} is read as a stream and as a table, or as two tables; read it once, and use that twice"
+            ));
+        }
+    }
+
+    pub(crate) fn processor(
+        &mut self,
+        name: &str,
+        parents: &[String],
+        stores: &[usize],
+        make: impl Fn(&[usize]) -> Slot + Send + Sync + 'static,
+    ) {
+        self.node(name, parents, stores, Role::Processor(Box::new(make)));
+    }
+
+    /// Has the node that was written last called by a schedule; `next` is a clock of its own.
+    pub(crate) fn schedule(&mut self, schedule: Schedule, next: usize) {
+        self.schedules.push(Scheduled { node: self.nodes.len() - 1, schedule, next });
+    }
+
+    pub(crate) fn sink(
+        &mut self,
+        name: &str,
+        parents: &[String],
+        topic: usize,
+        make: impl Fn(&[usize]) -> Slot + Send + Sync + 'static,
+    ) {
+        self.node(name, parents, &[], Role::Sink { topic, make: Box::new(make) });
+    }
+
+    fn node(&mut self, name: &str, parents: &[String], stores: &[usize], role: Role) {
+        if self.nodes.iter().any(|node| node.name == name) {
+            self.fail(format!("two operators are named {name}; give one of them another name"));
+        }
+        let id = self.nodes.len();
+        let find = |parent: &String| self.nodes.iter().position(|node| node.name == *parent);
+        let parents: Vec<usize> = parents.iter().map(|name| find(name).expect("parents are written first")).collect();
+        for &parent in &parents {
+            self.nodes[parent].children.push(id);
+        }
+        let stores = stores.iter().copied().collect();
+        self.nodes.push(Node { name: name.to_owned(), role, parents, children: Vec::new(), stores });
+    }
+
+    pub(crate) fn fail(&mut self, why: String) {
+        self.invalid.get_or_insert(Invalid(why));
+    }
+}

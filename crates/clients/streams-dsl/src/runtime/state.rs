@@ -1,0 +1,365 @@
+//! State as operators use it: typed rows over the bytes of a store, each change also in Kafka's form for the changelog.
+//!
+//! | state | row | changelog |
+//! |---|---|---|
+//! | by key | key -> time, value | key -> value, at the row's time |
+//! | windows | segment, key, start, number -> value | key, start, number -> value |
+//! | sessions | segment, key, end, start -> value | key, end, start -> value |
+//!
+//! Windows stand in segments of time, so that the closed ones go as a range and the windows of one key are still
+//! neighbours.
+
+use crate::runtime::context::{Context};
+use crate::datum::{Codec, Datum, Undecodable};
+use crate::runtime::graph::{Graph, StoreKind};
+use crate::record::Headers;
+use crate::runtime::changelog_form::{Form, InChangelog};
+use crate::store::Row;
+use crate::fault::{Fault};
+use std::marker::PhantomData;
+use types::Timestamp;
+
+/// The rows of a table, as others read them.
+pub(crate) trait View<K, V>: Send + Sync {
+    /// The row now, with its time.
+    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, Fault>;
+
+    /// The row as it was at a time; where no past is kept, the row now.
+    fn get_as_of(&self, context: &Context<'_>, key: &K, _at: Timestamp) -> Result<Option<(V, Timestamp)>, Fault> {
+        self.get(context, key)
+    }
+}
+
+/// A row that cannot be read: its type has another form now than when it was written.
+pub(crate) fn unreadable(Undecodable(why): Undecodable) -> Fault {
+    Fault::Row(Undecodable(why))
+}
+
+/// Rows by key, each with a time.
+pub(crate) struct KeyValueState<K, V> {
+    pub(crate) store: usize,
+    changelog: usize,
+    pub(crate) keys: Codec<K>,
+    values: PhantomData<fn() -> V>,
+}
+
+impl<K, V> Clone for KeyValueState<K, V> {
+    fn clone(&self) -> Self {
+        KeyValueState { store: self.store, changelog: self.changelog, keys: self.keys.clone(), values: PhantomData }
+    }
+}
+
+impl<K, V: Datum> KeyValueState<K, V> {
+    pub(crate) fn new(graph: &mut Graph, name: &str, keys: Codec<K>) -> KeyValueState<K, V> {
+        let store = graph.store(name, StoreKind::KeyValue);
+        KeyValueState { store, changelog: graph.stores[store].changelog, keys, values: PhantomData }
+    }
+
+    pub(crate) fn key(&self, key: &K) -> Vec<u8> {
+        let mut bytes = Vec::with_capacity(32);
+        self.keys.encode(key, &mut bytes);
+        bytes
+    }
+
+    pub(crate) fn row(&self, context: &Context<'_>, key: &[u8]) -> Result<Option<(V, Timestamp)>, Fault> {
+        context.rows(self.store).get(key).map(|row| timed(&row)).transpose()
+    }
+
+    /// Sets or deletes a row of which [`crate::runtime::context::NextChange::tell`] tells. With a cache, the changelog waits for
+    /// that.
+    pub(crate) fn set(&self, context: &mut Context<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
+        if context.cache.is_none() {
+            return self.put(context, key, value, at);
+        }
+        let (time, mut bytes) = (at.0.to_be_bytes(), Vec::with_capacity(32));
+        match value {
+            Some(value) => {
+                value.encode(&mut bytes);
+                context.set(self.store, key, Some(&[&time, &bytes]));
+            }
+            None => context.set(self.store, key, None),
+        }
+    }
+
+    /// Sets or deletes a row, and tells the changelog.
+    pub(crate) fn put(&self, context: &mut Context<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
+        self.put_with(context, key, value, (at, Headers::NONE));
+    }
+
+    /// The same where the changelog has headers.
+    pub(crate) fn put_with(
+        &self,
+        context: &mut Context<'_>,
+        key: &[u8],
+        value: Option<&V>,
+        (at, headers): (Timestamp, &Headers),
+    ) {
+        let envelope = context.change(self.changelog, at, headers);
+        let value = value.map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
+        let value = context.output.push(envelope, Some(|bytes: &mut Vec<u8>| bytes.extend_from_slice(key)), value);
+        let rows = context.stores[self.store].as_mut().expect("an operator's stores are there");
+        match value {
+            Some(value) => rows.put(key, Some(&[&at.0.to_be_bytes(), value])),
+            None => rows.put(key, None),
+        }
+    }
+}
+
+/// A value after its time.
+pub(crate) fn timed<V: Datum>(row: &[u8]) -> Result<(V, Timestamp), Fault> {
+    let (time, value) = row.split_first_chunk().expect("rows begin with 8 bytes of time");
+    Ok((V::decode(value).map_err(unreadable)?, Timestamp(i64::from_be_bytes(*time))))
+}
+
+impl<K, V: Datum> View<K, V> for KeyValueState<K, V> {
+    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, Fault> {
+        self.row(context, &self.key(key))
+    }
+}
+
+/// Rows of a global table, which all tasks read and none writes.
+pub(crate) struct GlobalState<K, V>(pub(crate) KeyValueState<K, V>);
+
+impl<K, V: Datum> View<K, V> for GlobalState<K, V> {
+    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, Fault> {
+        let rows = context.globals[self.0.store].as_ref().expect("a global table's store is there");
+        rows.get(&self.0.key(key)).map(|row| timed(&row)).transpose()
+    }
+}
+
+/// Rows by key and time that are forgotten when they are old.
+#[derive(Clone, Copy, Debug)]
+pub(crate) struct Segments {
+    pub(crate) store: usize,
+    changelog: usize,
+    /// The greatest time of a row.
+    seen: usize,
+    /// How much older than that a row may be and still be read.
+    retention_ms: i64,
+    interval_ms: i64,
+}
+
+/// The bytes before the key: the segment and the key's length.
+const PREFIX: usize = 12;
+
+impl Segments {
+    /// A store of this name, whose rows stand in the changelog as `windows` says.
+    pub(crate) fn new(graph: &mut Graph, name: &str, retention_ms: i64, windows: InChangelog) -> Segments {
+        let store = graph.store(name, StoreKind::Windowed { retention_ms });
+        let (changelog, seen) = (graph.stores[store].changelog, graph.clock());
+        // Two or three segments are there at a time; Kafka Streams has as many.
+        let segments = Segments { store, changelog, seen, retention_ms, interval_ms: (retention_ms / 2).max(1) };
+        graph.stores[store].form = Form::Segments(segments, windows);
+        segments
+    }
+
+    /// Notes the time of a row that is there.
+    pub(crate) fn see(self, clocks: &mut [i64], time: i64) {
+        clocks[self.seen] = clocks[self.seen].max(time);
+    }
+
+    /// The key of a row: `time` is its first time in the changelog's form, and `rest` what follows that.
+    pub(crate) fn row(self, key: &[u8], time: i64, rest: &[u8]) -> Vec<u8> {
+        let mut row = Vec::with_capacity(PREFIX + key.len() + 8 + rest.len());
+        row.extend_from_slice(&self.segment(time));
+        row.extend_from_slice(&u32::try_from(key.len()).expect("a key is below 4 GiB").to_be_bytes());
+        row.extend_from_slice(key);
+        row.extend_from_slice(&time.to_be_bytes());
+        row.extend_from_slice(rest);
+        row
+    }
+
+    fn segment(self, time: i64) -> [u8; 8] {
+        (time.max(0) / self.interval_ms).to_be_bytes()
+    }
+
+    /// The first time that can be read still.
+    fn first_time(self, context: &Context<'_>) -> i64 {
+        (context.clocks[self.seen] - self.retention_ms + 1).max(0)
+    }
+
+    pub(crate) fn get(self, context: &Context<'_>, key: &[u8], time: i64, rest: &[u8]) -> Option<Vec<u8>> {
+        let row = self.row(key, time, rest);
+        let is_kept = time >= self.first_time(context);
+        is_kept.then(|| context.rows(self.store).get(&row).map(std::borrow::Cow::into_owned)).flatten()
+    }
+
+    /// Sets or deletes a row and tells the changelog, whose record has the time `at`. The value may have another part
+    /// before it that the changelog has not.
+    pub(crate) fn put(
+        self,
+        context: &mut Context<'_>,
+        (key, time, rest): (&[u8], i64, &[u8]),
+        value: Option<(&[u8], &[u8])>,
+        (at, headers): (Timestamp, &Headers),
+    ) {
+        let logged = [key, &time.to_be_bytes(), rest].concat();
+        context.log(self.changelog, &logged, value.map(|(_, value)| value), at, headers);
+        let row = self.row(key, time, rest);
+        if value.is_some() {
+            context.advance(self.seen, Timestamp(time));
+        }
+        match value {
+            Some((before, value)) => context.rows_mut(self.store).put(&row, Some(&[before, value])),
+            None => context.rows_mut(self.store).put(&row, None),
+        }
+    }
+
+    /// Sets or deletes a row of which [`crate::runtime::context::NextChange::tell`] tells. With a cache, the changelog waits for
+    /// that.
+    pub(crate) fn set(
+        self,
+        context: &mut Context<'_>,
+        (key, time, rest): (&[u8], i64, &[u8]),
+        value: Option<(&[u8], &[u8])>,
+        at: Timestamp,
+    ) {
+        if context.cache.is_none() {
+            return self.put(context, (key, time, rest), value, (at, Headers::NONE));
+        }
+        let row = self.row(key, time, rest);
+        match value {
+            Some((before, value)) => {
+                context.advance(self.seen, Timestamp(time));
+                context.set(self.store, &row, Some(&[before, value]));
+            }
+            None => context.set(self.store, &row, None),
+        }
+    }
+
+    /// The rows of a key with a time of `from` to `to`, in order of time.
+    pub(crate) fn fetch(self, context: &Context<'_>, key: &[u8], from: i64, to: i64) -> Vec<Row> {
+        let to = to.min(context.clocks[self.seen]);
+        let mut found = Vec::new();
+        let mut start = from.max(self.first_time(context));
+        while start <= to {
+            let next_segment = (start / self.interval_ms).saturating_add(1).saturating_mul(self.interval_ms);
+            let (low, high) = (self.row(key, start, &[]), self.row(key, to.min(next_segment - 1), &[0xff; 8]));
+            found.extend(context.rows(self.store).range(&low, &high));
+            start = next_segment;
+        }
+        found
+    }
+
+    /// All rows with a time of `from` to `to`, also those that can no longer be read, by time and key.
+    pub(crate) fn fetch_all(self, context: &Context<'_>, from: i64, to: i64) -> Vec<Row> {
+        if from > to {
+            return Vec::new();
+        }
+        let (low, mut high) = (self.segment(from), self.segment(to).to_vec());
+        high.extend_from_slice(&[0xff; 4]);
+        let mut rows = context.rows(self.store).range(&low, &high);
+        rows.retain(|(row, _)| (from..=to).contains(&parts(row).1));
+        rows.sort_by(|(a, _), (b, _)| {
+            let ((key_a, time_a, rest_a), (key_b, time_b, rest_b)) = (parts(a), parts(b));
+            (time_a, rest_a, key_a).cmp(&(time_b, rest_b, key_b))
+        });
+        rows
+    }
+
+    /// Forgets what is so old that no one reads it, but nothing from `needed` on.
+    pub(crate) fn forget(self, context: &mut Context<'_>, needed: i64) {
+        let floor = self.segment(self.first_time(context).min(needed));
+        context.rows_mut(self.store).forget_below(&floor);
+    }
+}
+
+/// Key, time and rest of a row's key.
+pub(crate) fn parts(row: &[u8]) -> (&[u8], i64, &[u8]) {
+    let (length, rest) = row[8..].split_first_chunk().expect("a row has its key's length");
+    let (key, rest) = rest.split_at(u32::from_be_bytes(*length) as usize);
+    let (time, rest) = rest.split_first_chunk().expect("a row has a time after its key");
+    (key, i64::from_be_bytes(*time), rest)
+}
+
+/// The row of a version.
+pub(crate) fn version(key: &[u8], at: Timestamp) -> Vec<u8> {
+    let length = u32::try_from(key.len()).expect("a key is below 4 GiB").to_be_bytes();
+    [&length[..], key, &at.0.to_be_bytes()].concat()
+}
+
+/// The value of a version: nothing for a deletion, any other after a byte of its own.
+pub(crate) fn version_of(value: Option<&[u8]>) -> Vec<u8> {
+    value.map_or_else(Vec::new, |value| [&[1], value].concat())
+}
+
+/// Rows by key that remember their past for a while.
+pub(crate) struct VersionedState<K, V> {
+    rows: KeyValueState<K, V>,
+    /// The greatest time of a version.
+    seen: usize,
+    history_ms: i64,
+}
+
+impl<K, V> Clone for VersionedState<K, V> {
+    fn clone(&self) -> Self {
+        VersionedState { rows: self.rows.clone(), seen: self.seen, history_ms: self.history_ms }
+    }
+}
+
+impl<K, V: Datum> VersionedState<K, V> {
+    pub(crate) fn new(graph: &mut Graph, name: &str, keys: Codec<K>, history_ms: i64) -> VersionedState<K, V> {
+        let rows = KeyValueState::new(graph, name, keys);
+        let seen = graph.clock();
+        graph.stores[rows.store].kind = StoreKind::Versioned { history_ms };
+        graph.stores[rows.store].form = Form::Versions { seen };
+        VersionedState { rows, seen, history_ms }
+    }
+
+    pub(crate) fn store(&self) -> usize {
+        self.rows.store
+    }
+
+    /// The versions of a key, each under its time; the length in front keeps the keys apart.
+    fn version(&self, key: &K, at: Timestamp) -> Vec<u8> {
+        version(&self.rows.key(key), at)
+    }
+
+    /// The newest version at or before a time; `None` also where it is a deletion.
+    fn newest(&self, context: &Context<'_>, key: &K, at: Timestamp) -> Result<Option<(V, Timestamp)>, Fault> {
+        let versions = context.rows(self.rows.store).range(&self.version(key, Timestamp(0)), &self.version(key, at));
+        let Some((row, version)) = versions.last() else { return Ok(None) };
+        let time = row.last_chunk().expect("a version ends with its time");
+        let value = version.split_first().map(|(_, value)| V::decode(value)).transpose().map_err(unreadable)?;
+        Ok(value.map(|value| (value, Timestamp(i64::from_be_bytes(*time)))))
+    }
+
+    /// Adds a version. `None` says that it is older than the history, `Some(false)` that a newer one is there.
+    pub(crate) fn put(&self, context: &mut Context<'_>, key: &K, value: Option<&V>, at: Timestamp) -> Option<bool> {
+        let horizon = context.advance(self.seen, at) - self.history_ms;
+        let logged = value.map(|value| {
+            let mut bytes = Vec::new();
+            value.encode(&mut bytes);
+            bytes
+        });
+        context.log(self.rows.changelog, &self.rows.key(key), logged.as_deref(), at, Headers::NONE);
+        if at.0 < horizon {
+            return None;
+        }
+        let version = version_of(logged.as_deref());
+        let (first, last) = (self.version(key, Timestamp(0)), self.version(key, Timestamp(i64::MAX)));
+        let row = self.version(key, at);
+        let rows = context.rows_mut(self.rows.store);
+        rows.put(&row, Some(&[&version]));
+        let versions = rows.range(&first, &last);
+        // The version that held at the horizon is needed still; those before it are not.
+        let is_old = |(row, _): &&Row| row.last_chunk().is_some_and(|time| i64::from_be_bytes(*time) <= horizon);
+        let old = versions.iter().take_while(is_old).count();
+        versions.iter().take(old.saturating_sub(1)).for_each(|(row, _)| rows.put(row, None));
+        Some(versions.last().is_some_and(|(newest, _)| *newest == row))
+    }
+}
+
+impl<K, V: Datum> View<K, V> for VersionedState<K, V> {
+    fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, Fault> {
+        self.newest(context, key, Timestamp(i64::MAX))
+    }
+
+    fn get_as_of(&self, context: &Context<'_>, key: &K, at: Timestamp) -> Result<Option<(V, Timestamp)>, Fault> {
+        if at.0 >= context.clocks[self.seen] - self.history_ms {
+            return self.newest(context, key, at);
+        }
+        // Of what is older than the history only the newest row is known still.
+        Ok(self.get(context, key)?.filter(|(_, time)| *time <= at))
+    }
+}

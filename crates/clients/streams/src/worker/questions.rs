@@ -1,0 +1,122 @@
+//! Reading a store of another instance. Questions and answers go through a topic that all instances read, so an
+//! instance opens no port, and the cluster's logins and ACLs decide who may ask.
+//!
+//! A question is a record without a value. The instance that runs the key's task writes the row under the same record
+//! key. While a task moves nobody answers, and [`crate::Handle::ask`] repeats the question.
+
+use crate::worker::handle::{Row};
+use crate::worker::handle::{Question};
+use crate::error::Error;
+use crate::worker::handle::{read_of_task};
+use crate::topics;
+use crate::worker::Shared;
+use client::{Client, Consumer, ConsumerOptions, OutOfRange, Producer, ProducerOptions, Start, ToSend};
+use std::collections::BTreeMap;
+use std::convert::Infallible;
+use std::ops::ControlFlow;
+use std::time::Duration;
+use tokio::sync::{Mutex, mpsc, oneshot};
+use types::ErrorCode;
+
+/// The end of the topic's name, which begins with the application's id.
+pub(crate) const SUFFIX: &str = client::STORE_QUERIES_SUFFIX;
+/// Its records are needed for a moment only.
+const TOPIC_CONFIGS: [(&str, &str); 3] =
+    [("retention.ms", "60000"), ("segment.ms", "60000"), ("message.timestamp.type", "LogAppendTime")];
+/// Questions that wait to be sent, and questions that wait for an answer. Further ones are asked later.
+const WAITING_MAX: usize = 1_024;
+/// The pause after an error of the topic.
+const PAUSE: Duration = Duration::from_secs(1);
+/// A record key begins with the asking process, the offset at which it began to read, and a number.
+const ID_BYTES: usize = 16 + 8 + 8;
+
+/// The way from the program's threads to [`serve`].
+pub(crate) struct Questions {
+    pub(crate) sender: mpsc::Sender<Question>,
+    unsent: Mutex<mpsc::Receiver<Question>>,
+}
+
+impl Questions {
+    pub(crate) fn new() -> Questions {
+        let (sender, unsent) = mpsc::channel(WAITING_MAX);
+        Questions { sender, unsent: Mutex::new(unsent) }
+    }
+}
+
+/// The name of an application's topic of questions.
+pub(crate) fn topic(application: &str) -> String {
+    format!("{application}{SUFFIX}")
+}
+
+/// Sends this process's questions and answers those of others. Its errors do not stop the application.
+pub(crate) async fn serve(shared: &Shared, questions: &Questions, client: Client) -> Infallible {
+    let mut unsent = questions.unsent.lock().await;
+    loop {
+        let Err(error) = exchange(shared, &mut unsent, &client).await;
+        tracing::warn!(%error, "stores cannot be read across instances for now");
+        tokio::time::sleep(PAUSE).await;
+    }
+}
+
+async fn exchange(
+    shared: &Shared,
+    unsent: &mut mpsc::Receiver<Question>,
+    client: &Client,
+) -> Result<Infallible, Error> {
+    let topic = topic(&shared.application);
+    topics::ensure_single(client, &topic, &TOPIC_CONFIGS, &shared.options).await?;
+    let producer =
+        Producer::new(client.clone(), ProducerOptions { linger: Duration::ZERO, ..Default::default() }).await?;
+    let options = ConsumerOptions { out_of_range: OutOfRange::Latest, ..ConsumerOptions::default() };
+    let mut consumer = Consumer::new(client.clone(), options);
+    let begin = consumer.assign(&topic, 0, Start::Latest).await?;
+    let own = [&shared.folder.process().to_bytes()[..], &begin.to_be_bytes()].concat();
+    let (mut waiting, mut number) = (BTreeMap::<Vec<u8>, oneshot::Sender<Row>>::new(), 0_u64);
+    loop {
+        let mut to_send: Vec<(Vec<u8>, Option<Vec<u8>>)> = Vec::new();
+        tokio::select! {
+            biased;
+            Some(Question { store, key, answer }) = unsent.recv() => {
+                number += 1;
+                let id = [&own[..], &number.to_be_bytes(), store.as_bytes(), &[0], &key].concat();
+                if waiting.len() == WAITING_MAX {
+                    waiting.retain(|_, answer| !answer.is_closed());
+                }
+                if waiting.len() < WAITING_MAX {
+                    waiting.insert(id.clone(), answer);
+                    to_send.push((id, None));
+                }
+            }
+            polled = consumer.poll() => for records in polled? {
+                records.for_each(&mut |record| {
+                    match (record.key, record.value) {
+                        (Some(id), None) => to_send.extend(answer_to(shared, id).map(|row| (id.to_vec(), Some(row)))),
+                        (Some(id), Some(row)) => {
+                            // Its caller may have given up.
+                            let row = Some(row.to_vec()).filter(|row| !row.is_empty());
+                            drop(waiting.remove(id).map(|answer| answer.send(row)));
+                        }
+                        (None, _) => {}
+                    }
+                    ControlFlow::Continue(())
+                })?;
+            },
+        }
+        for (id, value) in to_send {
+            match producer.send(&topic, &ToSend { key: Some(&id), value: value.as_deref(), ..ToSend::default() }).await
+            {
+                Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) => {
+                    tracing::warn!(%error, "a key or a row is too large to go to another instance");
+                }
+                sent => drop(sent?),
+            }
+        }
+    }
+}
+
+/// The row that a question is about, empty if there is none. `None` when it is for another instance to answer.
+fn answer_to(shared: &Shared, id: &[u8]) -> Option<Vec<u8>> {
+    let named = id.get(ID_BYTES..)?;
+    let (store, key) = named.split_at(named.iter().position(|byte| *byte == 0)?);
+    read_of_task(shared, str::from_utf8(store).ok()?, &key[1..]).ok().map(Option::unwrap_or_default)
+}

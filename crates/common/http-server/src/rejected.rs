@@ -1,0 +1,19 @@
+//! The error for a request over a limit.
+
+
+/// A request that exceeds a limit, or whose body could not be read.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{message}")]
+pub struct Rejected {
+    /// The HTTP status: 400, 408, 413, 429 or 503.
+    pub status: u16,
+    /// What the limit is, and what the client can do.
+    pub message: String,
+}
+
+impl Rejected {
+    pub(crate) fn new(status: u16, message: impl Into<String>) -> Rejected {
+        Rejected { status, message: message.into() }
+    }
+}
+

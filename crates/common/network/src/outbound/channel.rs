@@ -1,0 +1,560 @@
+//! The client's side of one connection: requests go out, responses come back by correlation id, many in flight.
+//!
+//! One task owns the socket. A request that is not answered in time ends the connection, as in Kafka: what is still in
+//! flight can then never be taken for the answer of something else. It knows headers and the version table, not what
+//! requests mean; it retries nothing.
+
+mod on_behalf;
+mod relay;
+mod task;
+mod versions;
+
+use crate::outbound::channel::task::{Command, Notify, State, Task};
+use crate::outbound::client_security::{ClientSecurity};
+use crate::outbound::peers::{Address, Peers};
+use crate::transport::Transport;
+pub use on_behalf::OnBehalfOf;
+use protocol::ApiKey;
+use protocol::frame;
+use protocol::wire::{DecodeError, Encode, EncodeError, Reader, Request, Sink};
+use std::fmt;
+use std::marker::PhantomData;
+use std::net::SocketAddr;
+use std::ops::{Deref, RangeInclusive};
+use std::pin::Pin;
+use std::sync::Arc;
+use std::sync::OnceLock;
+use std::sync::atomic::{AtomicI32, Ordering};
+use tokio::net::TcpStream;
+use tokio::sync::{mpsc, oneshot};
+use tokio::time::Duration;
+pub use versions::VersionRange;
+
+/// An answer that is waited for. It is boxed, so that it is compiled here, and not again wherever somebody waits.
+pub type Awaited<'a, T> = Pin<Box<dyn Future<Output = Result<T, ChannelError>> + Send + 'a>>;
+
+/// Requests on their way to the connection's task.
+const HANDOVER_MAX: usize = 16;
+
+/// How a channel behaves.
+#[derive(Clone, Debug)]
+pub struct ChannelOptions {
+    /// `client.id`, sent with every request.
+    pub client_id: String,
+    /// Told to the broker in ApiVersions (KIP-511).
+    pub software_name: String,
+    /// As above.
+    pub software_version: String,
+    /// `socket.connection.setup.timeout.ms`.
+    pub connect_timeout: Duration,
+    /// `request.timeout.ms`: a request not answered within it ends the channel.
+    pub request_timeout: Duration,
+    /// Requests without a response; beyond it further ones wait.
+    pub in_flight_max: usize,
+    /// A larger response ends the channel.
+    pub response_bytes_max: usize,
+    /// `connections.max.idle.ms`: the channel ends after so long without a request; `None` leaves that to the broker.
+    pub idle_max: Option<Duration>,
+    /// TLS and the login; `None` for a listener without protection.
+    pub security: Option<Arc<ClientSecurity>>,
+    /// The user that requests are authorized as, instead of the one in `security`.
+    pub on_behalf_of: Option<Arc<OnBehalfOf>>,
+    /// The way that requests go instead of over a socket, for a simulation.
+    pub peers: Option<Arc<dyn Peers>>,
+}
+
+impl Default for ChannelOptions {
+    fn default() -> Self {
+        Self {
+            client_id: "thalweg".to_owned(),
+            software_name: "thalweg".to_owned(),
+            software_version: env!("CARGO_PKG_VERSION").to_owned(),
+            connect_timeout: Duration::from_secs(10),
+            request_timeout: Duration::from_secs(30),
+            in_flight_max: 64,
+            response_bytes_max: 1024 * 1024 * 1024,
+            idle_max: None,
+            security: None,
+            on_behalf_of: None,
+            peers: None,
+        }
+    }
+}
+
+/// Why a channel could not do what it was asked.
+#[derive(Clone, Debug, thiserror::Error)]
+pub enum ChannelError {
+    /// No connection could be made.
+    #[error("cannot connect to {address}: {reason}")]
+    Connect {
+        /// Where to.
+        address: String,
+        /// The system's error.
+        reason: String,
+        /// Nothing listens there: the machine itself says so.
+        is_refused: bool,
+    },
+    /// The request was not answered in time; the channel is closed.
+    #[error("{address} did not answer {api} within {millis} ms")]
+    Timeout {
+        /// The broker.
+        address: SocketAddr,
+        /// The API of the request.
+        api: &'static str,
+        /// How long.
+        millis: u128,
+    },
+    /// The connection ended; whether the request was carried out is unknown.
+    #[error("the connection to {address} ended: {reason}")]
+    Closed {
+        /// To whom.
+        address: SocketAddr,
+        /// Why.
+        reason: Arc<str>,
+    },
+    /// The broker does not let this client in, or is not the one that it says it is. Trying again does not help.
+    #[error("{address} does not let this client in: {reason}")]
+    Refused {
+        /// The broker.
+        address: SocketAddr,
+        /// Its words, or what is wrong with it.
+        reason: Arc<str>,
+    },
+    /// The request cannot be written in this version.
+    #[error("a {api} request cannot be sent: {error}")]
+    Encode {
+        /// Which.
+        api: &'static str,
+        /// Why.
+        error: EncodeError,
+    },
+    /// The response is not one.
+    #[error("a {api} response cannot be read: {error}")]
+    Decode {
+        /// Which.
+        api: &'static str,
+        /// Why.
+        error: DecodeError,
+    },
+    /// No version of the API is known to both sides.
+    #[error("{address} serves {api} {theirs}, and this client speaks {ours}")]
+    UnsupportedVersion {
+        /// The broker.
+        address: SocketAddr,
+        /// The API.
+        api: &'static str,
+        /// The versions that the broker serves, as text.
+        theirs: String,
+        /// The versions that this client speaks, as text.
+        ours: String,
+    },
+}
+
+/// One connection to a broker. Cheap to clone; the connection ends when the last clone is dropped.
+#[derive(Clone)]
+pub struct Channel {
+    shared: Arc<Shared>,
+}
+
+struct Shared {
+    address: SocketAddr,
+    options: ChannelOptions,
+    commands: mpsc::Sender<Command>,
+    correlation: AtomicI32,
+    state: Arc<State>,
+    served: OnceLock<versions::Served>,
+    /// When the login ends (KIP-368); a client makes another connection then.
+    session_end: parking_lot::Mutex<Option<tokio::time::Instant>>,
+}
+
+impl fmt::Debug for Channel {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("Channel")
+            .field("address", &self.shared.address)
+            .field("ended", &self.shared.state.ended)
+            .finish()
+    }
+}
+
+impl Channel {
+    /// Connects and asks for the broker's versions. `address` is `host:port`. Must run inside a tokio runtime, which
+    /// the connection's task is spawned on.
+    ///
+    /// # Errors
+    /// When the name does not resolve, nothing listens there, or the broker does not answer ApiVersions.
+    pub fn connect(address: &str, options: ChannelOptions) -> Awaited<'_, Channel> {
+        Box::pin(Channel::open(address, options))
+    }
+
+    async fn open(address: &str, options: ChannelOptions) -> Result<Channel, ChannelError> {
+        let failed = |reason: String| ChannelError::Connect { address: address.to_owned(), reason, is_refused: false };
+        if let Some(peers) = options.peers.clone() {
+            let channel = Channel::through(peers, address, options).ok_or_else(|| failed("no address".to_owned()))?;
+            return channel.greet().await;
+        }
+        let stream = tokio::time::timeout(options.connect_timeout, TcpStream::connect(address))
+            .await
+            .map_err(|_| failed(format!("no connection within {} ms", options.connect_timeout.as_millis())))?
+            .map_err(|error| ChannelError::Connect {
+                address: address.to_owned(),
+                reason: error.to_string(),
+                is_refused: error.kind() == std::io::ErrorKind::ConnectionRefused,
+            })?;
+        let security = options.security.clone();
+        let transport = match &security {
+            None => Transport::Plain(stream),
+            Some(security) => {
+                let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
+                let protected = tokio::time::timeout(options.connect_timeout, security.protect(host, stream)).await;
+                let protected = protected.map_err(|_| failed("it did not begin TLS in time".to_owned()))?;
+                protected.map_err(|error| failed(format!("TLS failed: {error}")))?
+            }
+        };
+        let channel = Channel::over(transport, options).map_err(|error| failed(error.to_string()))?.greet().await?;
+        if let Some(security) = security
+            && let Some(lifetime) = security.log_in(&channel).await?
+        {
+            channel.end_session_by(tokio::time::Instant::now() + lifetime);
+        }
+        if let Some(user) = &channel.shared.options.on_behalf_of {
+            channel.act_for(user).await?;
+        }
+        Ok(channel)
+    }
+
+    fn end_session_by(&self, end: tokio::time::Instant) {
+        let mut session_end = self.shared.session_end.lock();
+        *session_end = Some(session_end.map_or(end, |earlier| earlier.min(end)));
+    }
+
+    /// Learns which versions the broker serves.
+    async fn greet(self) -> Result<Channel, ChannelError> {
+        let served = versions::ask(&self).await?;
+        self.shared.served.get_or_init(|| served);
+        Ok(self)
+    }
+
+    /// A channel without a socket.
+    fn through(peers: Arc<dyn Peers>, address: &str, options: ChannelOptions) -> Option<Channel> {
+        let socket_address: SocketAddr = address.parse().ok()?;
+        let to = Address { host: socket_address.ip().to_string(), port: socket_address.port() };
+        let (commands, receiver) = mpsc::channel(HANDOVER_MAX);
+        let state = Arc::new(State::default());
+        tokio::spawn(relay::run(receiver, peers, to, Arc::clone(&state), options.request_timeout));
+        Some(Channel::new(socket_address, options, commands, state))
+    }
+
+    fn new(
+        address: SocketAddr,
+        options: ChannelOptions,
+        commands: mpsc::Sender<Command>,
+        state: Arc<State>,
+    ) -> Channel {
+        let correlation = AtomicI32::new(0);
+        let (served, session_end) = Default::default();
+        Channel { shared: Arc::new(Shared { address, options, commands, correlation, state, served, session_end }) }
+    }
+
+    fn over(transport: Transport, options: ChannelOptions) -> std::io::Result<Channel> {
+        transport.socket().set_nodelay(true)?;
+        let address = transport.socket().peer_addr()?;
+        let (commands, receiver) = mpsc::channel(HANDOVER_MAX);
+        let state = Arc::new(State::default());
+        let task = Task::new(transport, receiver, Arc::clone(&state), &options);
+        tokio::spawn(task.run());
+        Ok(Channel::new(address, options, commands, state))
+    }
+
+    /// The broker's address.
+    #[must_use]
+    pub fn address(&self) -> SocketAddr {
+        self.shared.address
+    }
+
+    /// Whether the connection has ended, or its login is about to.
+    #[must_use]
+    pub fn is_closed(&self) -> bool {
+        let is_over = |end: &tokio::time::Instant| *end <= tokio::time::Instant::now();
+        self.shared.state.ended.get().is_some()
+            || self.shared.commands.is_closed()
+            || self.shared.session_end.lock().as_ref().is_some_and(is_over)
+    }
+
+    /// Waits until the connection has ended.
+    pub(crate) async fn ended(&self) {
+        self.shared.commands.closed().await;
+    }
+
+    /// The versions of an API that the broker serves; `None` when it does not serve it.
+    #[must_use]
+    pub fn broker_versions(&self, key: ApiKey) -> Option<VersionRange> {
+        let served = self.shared.served.get()?;
+        served.apis.iter().find(|(code, _)| *code == key.code()).map(|(_, range)| *range)
+    }
+
+    /// The level of a feature that the cluster had agreed on when the connection began; 0 without one.
+    #[must_use]
+    pub fn feature_level(&self, name: &str) -> i16 {
+        let features = self.shared.served.get().map_or(&[][..], |served| &served.features);
+        features.iter().find(|(known, _)| **known == *name).map_or(0, |(_, level)| *level)
+    }
+
+    /// The newest version of `R` that both sides know and `wanted` contains.
+    ///
+    /// # Errors
+    /// [`ChannelError::UnsupportedVersion`].
+    pub fn negotiate<R: Request>(&self, wanted: RangeInclusive<i16>) -> Result<i16, ChannelError> {
+        let ours = R::KEY.stable_versions().unwrap_or(R::MIN_VERSION..=R::MAX_VERSION);
+        let (low, high) = (*ours.start().max(wanted.start()), *ours.end().min(wanted.end()));
+        let theirs = self.broker_versions(R::KEY);
+        if let Some(theirs) = theirs {
+            let version = high.min(theirs.max);
+            if version >= low && version >= theirs.min {
+                return Ok(version);
+            }
+        }
+        Err(ChannelError::UnsupportedVersion {
+            address: self.shared.address,
+            api: R::KEY.name(),
+            theirs: theirs
+                .map_or("in no version".to_owned(), |theirs| format!("in versions {}-{}", theirs.min, theirs.max)),
+            ours: format!("versions {low}-{high}"),
+        })
+    }
+
+    /// Sends a request and waits for its response, for `request.timeout.ms`.
+    ///
+    /// # Errors
+    /// See [`ChannelError`].
+    pub async fn send<R: Request + Encode>(&self, request: &R, version: i16) -> Result<ResponseFrame<R>, ChannelError> {
+        self.send_within(request, version, self.shared.options.request_timeout).await
+    }
+
+    /// As [`Channel::send`], with a timeout of its own.
+    ///
+    /// # Errors
+    /// See [`ChannelError`].
+    pub async fn send_within<R: Request + Encode>(
+        &self,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<ResponseFrame<R>, ChannelError> {
+        let body = self.ask(self.frame(R::KEY, request, version)?, timeout).await?;
+        Ok(ResponseFrame { body, version, request: PhantomData })
+    }
+
+    fn ask(&self, frame: Frame, timeout: Duration) -> Awaited<'_, ResponseBody> {
+        Box::pin(async move { self.begin(frame, timeout).await?.response().await })
+    }
+
+    /// Hands a request to the connection and returns once it has its place in the order of requests; the response is
+    /// awaited apart, so that several can be in flight in a known order.
+    ///
+    /// # Errors
+    /// See [`ChannelError`].
+    pub async fn start<R: Request + Encode>(
+        &self,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<InFlight<R>, ChannelError> {
+        Ok(InFlight {
+            exchange: self.begin(self.frame(R::KEY, request, version)?, timeout).await?,
+            request: PhantomData,
+        })
+    }
+
+    /// As [`Channel::start`], of a request whose body is encoded already.
+    ///
+    /// # Errors
+    /// See [`ChannelError`].
+    pub async fn start_encoded(
+        &self,
+        key: ApiKey,
+        version: i16,
+        body: &[u8],
+        timeout: Duration,
+    ) -> Result<Exchange, ChannelError> {
+        self.begin(self.frame(key, &Encoded(body), version)?, timeout).await
+    }
+
+    async fn begin(&self, frame: Frame, timeout: Duration) -> Result<Exchange, ChannelError> {
+        let (reply, response) = oneshot::channel();
+        let (key, version, correlation_id) = (frame.key, frame.version, frame.correlation_id);
+        self.enqueue(frame, Notify::Answered(reply)).await?;
+        let deadline = tokio::time::Instant::now() + timeout;
+        Ok(Exchange { channel: self.clone(), response, key, version, correlation_id, deadline, timeout })
+    }
+
+    /// Sends a request that has no response (Produce with acks=0), and returns when the system has taken its last byte:
+    /// what still waits in here would be lost if the process ended.
+    ///
+    /// # Errors
+    /// See [`ChannelError`].
+    pub async fn send_unanswered<R: Request + Encode>(&self, request: &R, version: i16) -> Result<(), ChannelError> {
+        let (written, is_written) = oneshot::channel();
+        self.enqueue(self.frame(R::KEY, request, version)?, Notify::Written(written)).await?;
+        is_written.await.map_err(|_| self.closed())
+    }
+
+    fn frame(&self, key: ApiKey, body: &impl Encode, version: i16) -> Result<Frame, ChannelError> {
+        let correlation_id = self.shared.correlation.fetch_add(1, Ordering::Relaxed) & i32::MAX;
+        let client_id = Some(self.shared.options.client_id.as_str());
+        let bytes = frame::encode_request(key, version, correlation_id, client_id, body)
+            .map_err(|error| ChannelError::Encode { api: key.name(), error })?;
+        Ok(Frame { key, version, correlation_id, bytes })
+    }
+
+    async fn enqueue(&self, frame: Frame, notify: Notify) -> Result<(), ChannelError> {
+        let command = Command { frame: frame.bytes, correlation_id: frame.correlation_id, notify };
+        self.shared.commands.send(command).await.map_err(|_| self.closed())
+    }
+
+    fn closed(&self) -> ChannelError {
+        let reason = self.shared.state.ended.get().cloned().unwrap_or_else(|| Arc::from("its task has ended"));
+        ChannelError::Closed { address: self.shared.address, reason }
+    }
+}
+
+/// A request as it goes over the wire.
+struct Frame {
+    key: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    bytes: Vec<u8>,
+}
+
+/// A body that is encoded already.
+pub(crate) struct Encoded<'b>(pub(crate) &'b [u8]);
+
+impl Encode for Encoded<'_> {
+    fn put<S: Sink>(&self, sink: &mut S, _version: i16) -> Result<(), EncodeError> {
+        sink.put(self.0);
+        Ok(())
+    }
+}
+
+/// A request that is on its way, of whatever kind.
+pub struct Exchange {
+    channel: Channel,
+    response: oneshot::Receiver<Vec<u8>>,
+    key: ApiKey,
+    version: i16,
+    correlation_id: i32,
+    deadline: tokio::time::Instant,
+    timeout: Duration,
+}
+
+impl Exchange {
+    /// Waits for the response.
+    ///
+    /// # Errors
+    /// See [`ChannelError`].
+    pub async fn response(self) -> Result<ResponseBody, ChannelError> {
+        match tokio::time::timeout_at(self.deadline, self.response).await {
+            Ok(Ok(bytes)) => ResponseBody::new(bytes, self.key, self.version, self.correlation_id),
+            Ok(Err(_)) => Err(self.channel.closed()),
+            Err(_) => {
+                let (address, api, millis) = (self.channel.shared.address, self.key.name(), self.timeout.as_millis());
+                self.channel.shared.state.give_up.notify_one();
+                Err(ChannelError::Timeout { address, api, millis })
+            }
+        }
+    }
+}
+
+/// The bytes of a response after its header.
+#[derive(Debug)]
+pub struct ResponseBody {
+    bytes: Vec<u8>,
+    at: usize,
+}
+
+impl ResponseBody {
+    fn new(bytes: Vec<u8>, key: ApiKey, version: i16, correlation_id: i32) -> Result<Self, ChannelError> {
+        let mut reader = Reader::new(&bytes[task::SIZE_BYTES..]);
+        let read = frame::decode_response_header(&mut reader, key, version)
+            .map_err(|error| ChannelError::Decode { api: key.name(), error })?;
+        assert_eq!(read, correlation_id, "the connection's task matches responses to requests");
+        let at = bytes.len() - reader.remaining();
+        Ok(Self { bytes, at })
+    }
+}
+
+impl From<Vec<u8>> for ResponseBody {
+    fn from(bytes: Vec<u8>) -> Self {
+        Self { bytes, at: 0 }
+    }
+}
+
+impl Deref for ResponseBody {
+    type Target = [u8];
+
+    fn deref(&self) -> &[u8] {
+        &self.bytes[self.at..]
+    }
+}
+
+/// A request that is on its way.
+pub struct InFlight<R> {
+    exchange: Exchange,
+    request: PhantomData<fn() -> R>,
+}
+
+impl<R> InFlight<R> {
+    /// The same, typed by a request of another lifetime: the response borrows nothing from what was sent.
+    #[must_use]
+    pub fn forget_request<S: Request>(self) -> InFlight<S>
+    where
+        R: Request,
+    {
+        assert!(R::KEY == S::KEY, "{} is not {}", S::NAME, R::NAME);
+        InFlight { exchange: self.exchange, request: PhantomData }
+    }
+}
+
+impl<R: Request> InFlight<R> {
+    /// Waits for the response.
+    ///
+    /// # Errors
+    /// See [`ChannelError`].
+    pub async fn response(self) -> Result<ResponseFrame<R>, ChannelError> {
+        let version = self.exchange.version;
+        Ok(ResponseFrame { body: self.exchange.response().await?, version, request: PhantomData })
+    }
+}
+
+/// A response as it was received; decoding borrows from it.
+pub struct ResponseFrame<R> {
+    body: ResponseBody,
+    version: i16,
+    request: PhantomData<fn() -> R>,
+}
+
+impl<R: Request> ResponseFrame<R> {
+    /// The version of request and response.
+    #[must_use]
+    pub fn version(&self) -> i16 {
+        self.version
+    }
+
+    /// The response.
+    ///
+    /// # Errors
+    /// [`ChannelError::Decode`].
+    pub fn decode(&self) -> Result<R::Response<'_>, ChannelError> {
+        use protocol::wire::Decode;
+        R::Response::decode(&mut Reader::new(&self.body), self.version)
+            .map_err(|error| ChannelError::Decode { api: R::KEY.name(), error })
+    }
+
+    /// The response's bytes after its header.
+    #[must_use]
+    pub fn body(&self) -> &[u8] {
+        &self.body
+    }
+}
+
+#[cfg(test)]
+mod tests;

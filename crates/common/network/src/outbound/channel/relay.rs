@@ -1,0 +1,43 @@
+//! A channel whose requests go by [`Peers`] instead of a socket, so that a client can live in a simulation.
+
+use super::task::{Command, Notify, SIZE_BYTES, State};
+use crate::outbound::channel::{Encoded};
+use crate::outbound::peers::{Address, Outbound, PeerError, Peers};
+use protocol::wire::{Reader, Writer};
+use protocol::{ApiKey, frame};
+use std::sync::Arc;
+use tokio::sync::mpsc;
+use tokio::time::Duration;
+
+/// Hands requests over until the channel's last owner has gone.
+pub(super) async fn run(
+    mut commands: mpsc::Receiver<Command>,
+    peers: Arc<dyn Peers>,
+    to: Address,
+    state: Arc<State>,
+    timeout: Duration,
+) {
+    while let Some(Command { frame, correlation_id, notify }) = commands.recv().await {
+        let mut reader = Reader::new(&frame[SIZE_BYTES..]);
+        let header = frame::decode_request_header(&mut reader).expect("a channel writes whole headers");
+        let key = ApiKey::from_code(header.key).expect("a channel sends what it knows");
+        let body = frame[frame.len() - reader.remaining()..].to_vec();
+        let version = header.version;
+        let state = Arc::clone(&state);
+        let answered = move |answer: Result<crate::ResponseBody, PeerError>| match (answer, notify) {
+            (Ok(body), Notify::Answered(reply)) => {
+                let mut writer = Writer::default();
+                let written = frame::encode_response(correlation_id, key, version, &Encoded(&body), &mut writer);
+                written.expect("a response that came fits into a frame");
+                // Its reader may have given up.
+                let _ = reply.send(writer.buf);
+            }
+            (Ok(_), Notify::Written(written)) => drop(written.send(())),
+            (Err(error), _) => {
+                // The first reason stays.
+                let _ = state.ended.set(Arc::from(error.to_string()));
+            }
+        };
+        peers.ask(&to, Outbound { key, version, body, timeout }, Box::new(answered));
+    }
+}

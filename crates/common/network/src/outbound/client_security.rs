@@ -1,0 +1,351 @@
+//! How a client protects its connections and shows who it is: Kafka's `security.protocol`, `ssl.*` and `sasl.*`.
+
+use crate::outbound::channel::{Channel, ChannelError};
+use crate::http_client::{Form, fetch_from_provider};
+use crate::transport::tls::{TlsClient, TlsSettings};
+use crate::transport::Transport;
+use arc_swap::ArcSwap;
+use auth::{ClientLogin, Credentials, Mechanism, Secret, login_module};
+use base64::Engine;
+use base64::engine::general_purpose::STANDARD;
+use parking_lot::Mutex;
+use protocol::messages::sasl_authenticate_request::SaslAuthenticateRequest;
+use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
+use ring::rand::{SecureRandom, SystemRandom};
+use std::borrow::Cow;
+use std::io;
+use std::path::PathBuf;
+use std::sync::Arc;
+use tokio::net::TcpStream;
+use tokio::time::{Duration, Instant};
+use types::ErrorCode;
+
+/// A connection is given up when this share of its session is over, so that no request meets its end.
+const SESSION_SHARE: f64 = 0.85;
+/// How long a login waits for a new token while the last one is still valid. Well below a broker's session.
+const REFRESH_TIMEOUT: Duration = Duration::from_millis(500);
+
+/// The protection of a client's connections.
+#[derive(Debug)]
+pub struct ClientSecurity(ArcSwap<Parts>);
+
+#[derive(Debug)]
+struct Parts {
+    tls: Option<TlsClient>,
+    login: Option<Login>,
+}
+
+#[derive(Debug)]
+struct Login {
+    mechanism: Mechanism,
+    credentials: Source,
+}
+
+/// Where the secret of a login comes from.
+#[derive(Debug)]
+enum Source {
+    /// The configuration.
+    Known(Credentials),
+    /// A file with a token, which somebody else renews.
+    TokenFile(PathBuf),
+    /// The token endpoint of an identity provider, which gives a token for a client's id and secret (RFC 6749, 4.4).
+    Endpoint(Box<TokenEndpoint>),
+}
+
+#[derive(Debug)]
+struct TokenEndpoint {
+    url: String,
+    tls: Arc<TlsClient>,
+    authorization: Secret,
+    body: String,
+    /// The last token and when it expires.
+    last: Mutex<Option<(Secret, Instant)>>,
+}
+
+impl TokenEndpoint {
+    /// Returns a new token, or the last one if it is still valid and the provider is slow or fails. Nodes then keep
+    /// their connections to each other during an outage of the provider.
+    async fn token(&self) -> Result<Secret, String> {
+        let last = self.last.lock().clone().filter(|(_, expires)| Instant::now() + REFRESH_TIMEOUT < *expires);
+        let Some((last, _)) = last else { return self.fetch().await };
+        let fetched = tokio::time::timeout(REFRESH_TIMEOUT, self.fetch()).await;
+        Ok(fetched.ok().and_then(Result::ok).unwrap_or(last))
+    }
+
+    async fn fetch(&self) -> Result<Secret, String> {
+        let (form, requested) = (Form { authorization: self.authorization.reveal(), body: &self.body }, Instant::now());
+        let response = fetch_from_provider(&self.tls, &self.url, Some(form)).await;
+        let response = response.map_err(|error| format!("failed to get a token from {}: {error}", self.url))?;
+        let response: serde_json::Value = serde_json::from_slice(&response).unwrap_or_default();
+        let token = response["access_token"].as_str().ok_or_else(|| format!("{} gave no access_token", self.url))?;
+        let expires = response["expires_in"].as_u64().and_then(|secs| requested.checked_add(Duration::from_secs(secs)));
+        *self.last.lock() = expires.map(|expires| (Secret::new(token), expires));
+        Ok(Secret::new(token))
+    }
+}
+
+impl ClientSecurity {
+    /// Reads a client's configs; `value` gives a config's, `None` where it is not set. Returns `None` for a client of
+    /// listeners without protection.
+    ///
+    /// # Errors
+    /// The config that is wrong or missing, and what would be right.
+    pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Arc<ClientSecurity>>, String> {
+        ClientSecurity::read_with(value, &|| Login::read(value))
+    }
+
+    fn read_with(
+        value: &dyn Fn(&str) -> Option<String>,
+        login: &dyn Fn() -> Result<Login, String>,
+    ) -> Result<Option<Arc<ClientSecurity>>, String> {
+        let protocol = value("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
+        let (has_tls, has_login) = match protocol.to_ascii_uppercase().as_str() {
+            "PLAINTEXT" => return Ok(None),
+            "SSL" => (true, false),
+            "SASL_PLAINTEXT" => (false, true),
+            "SASL_SSL" => (true, true),
+            _ => {
+                return Err(format!(
+                    "security.protocol is {protocol}: there are PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL"
+                ));
+            }
+        };
+        let tls = match has_tls {
+            true => {
+                let settings = TlsSettings::read(value)?;
+                // Kafka's way to switch the check off is to set the config to nothing.
+                let any_host = value("ssl.endpoint.identification.algorithm").is_some_and(|how| how.trim().is_empty());
+                Some(TlsClient::new(if any_host { settings.without_host_check() } else { settings })?)
+            }
+            false => None,
+        };
+        let login = if has_login { Some(login()?) } else { None };
+        Ok(Some(Arc::new(ClientSecurity(ArcSwap::from_pointee(Parts { tls, login })))))
+    }
+
+    /// Reads TLS files again when one has changed.
+    pub fn refresh(&self) {
+        self.0.load().tls.iter().for_each(TlsClient::refresh);
+    }
+
+    /// New connections are made as those of another one would be.
+    pub fn become_like(&self, other: &ClientSecurity) {
+        self.0.store(other.0.load_full());
+    }
+
+    /// Begins TLS on a connection to `host`, if it is to have it.
+    pub(crate) async fn protect(&self, host: &str, stream: TcpStream) -> io::Result<Transport> {
+        match &self.0.load_full().tls {
+            None => Ok(Transport::Plain(stream)),
+            Some(tls) => Ok(Transport::Tls(Box::new(tls.connect(host, stream).await?))),
+        }
+    }
+
+    /// Logs in, if that is asked for, and says for how long the login is good.
+    pub(crate) async fn log_in(&self, channel: &Channel) -> Result<Option<Duration>, ChannelError> {
+        match &self.0.load_full().login {
+            None => Ok(None),
+            Some(login) => login.log_in(channel).await,
+        }
+    }
+}
+
+/// A client's configs by their names; `None` for one that is not set.
+pub type ConfigValues = Arc<dyn Fn(&str) -> Option<String> + Send + Sync>;
+
+/// A way for users to log in to a listener. Their secrets come with each of them, and not from `sasl.jaas.config`.
+#[derive(Clone)]
+pub struct UserLogin {
+    mechanism: Mechanism,
+    value: ConfigValues,
+}
+
+impl UserLogin {
+    /// By this mechanism, on connections that are protected as a client's configs say.
+    #[must_use]
+    pub fn new(mechanism: Mechanism, value: ConfigValues) -> UserLogin {
+        UserLogin { mechanism, value }
+    }
+
+    /// Whether users have a name and a password; else they have a token.
+    #[must_use]
+    pub fn is_by_password(&self) -> bool {
+        self.mechanism != Mechanism::OauthBearer
+    }
+
+    /// Protects the connections of such a user.
+    ///
+    /// # Errors
+    /// As [`ClientSecurity::read`].
+    pub fn of(&self, credentials: &Credentials) -> Result<Option<Arc<ClientSecurity>>, String> {
+        let login = || Ok(Login { mechanism: self.mechanism, credentials: Source::Known(credentials.clone()) });
+        ClientSecurity::read_with(&*self.value, &login)
+    }
+}
+
+impl Login {
+    fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<Login, String> {
+        let mechanism = value("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
+        let mechanism = Mechanism::parse(mechanism.trim()).map_err(|why| format!("sasl.mechanism: {why}"))?;
+        let jaas = value("sasl.jaas.config").filter(|text| !text.trim().is_empty());
+        if mechanism == Mechanism::OauthBearer {
+            return Ok(Login { mechanism, credentials: token_source(value, jaas.as_deref())? });
+        }
+        let jaas = jaas.ok_or("sasl.jaas.config is missing: it names the user and the password")?;
+        let module = login_module(&jaas).map_err(|why| format!("sasl.jaas.config: {why}"))?;
+        let option = |name: &str| {
+            module.option(name).map(str::to_owned).ok_or_else(|| format!("sasl.jaas.config has no {name}"))
+        };
+        let (user, password) = (option("username")?, Secret::new(option("password")?));
+        let is_token = module.option("tokenauth").is_some_and(|given| given.eq_ignore_ascii_case("true"));
+        Ok(Login { mechanism, credentials: Source::Known(Credentials::Password { user, password, is_token }) })
+    }
+
+    async fn log_in(&self, channel: &Channel) -> Result<Option<Duration>, ChannelError> {
+        let refused = |reason: String| ChannelError::Refused { address: channel.address(), reason: Arc::from(reason) };
+        let read;
+        let credentials = match &self.credentials {
+            Source::Known(credentials) => credentials,
+            Source::TokenFile(path) => {
+                let token = std::fs::read_to_string(path);
+                let token = token.map_err(|error| refused(format!("{} cannot be read: {error}", path.display())))?;
+                read = Credentials::Bearer(Secret::new(token.trim()));
+                &read
+            }
+            Source::Endpoint(endpoint) => {
+                read = Credentials::Bearer(endpoint.token().await.map_err(refused)?);
+                &read
+            }
+        };
+        let mut login = ClientLogin::new(self.mechanism, credentials, &random_text()).map_err(refused)?;
+        self.choose_mechanism(channel).await?;
+        let version = channel.negotiate::<SaslAuthenticateRequest<'_>>(0..=i16::MAX)?;
+        let mut message = login.first();
+        loop {
+            let request =
+                SaslAuthenticateRequest { auth_bytes: Cow::Borrowed(&message), ..SaslAuthenticateRequest::default() };
+            let frame = channel.send(&request, version).await?;
+            let response = frame.decode()?;
+            if response.error_code != ErrorCode::None.code() {
+                let told = response.error_message.map(Cow::into_owned);
+                return Err(refused(told.unwrap_or_else(|| name_of(response.error_code).to_owned())));
+            }
+            match login.respond(&response.auth_bytes).map_err(refused)? {
+                Some(next) => message = next,
+                None => {
+                    let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|millis| *millis > 0);
+                    return Ok(lifetime.map(|millis| Duration::from_millis(millis).mul_f64(SESSION_SHARE)));
+                }
+            }
+        }
+    }
+
+    async fn choose_mechanism(&self, channel: &Channel) -> Result<(), ChannelError> {
+        // In version 0 the messages after it would be no requests. Every broker since 1.0 has version 1.
+        let version = channel.negotiate::<SaslHandshakeRequest<'_>>(1..=i16::MAX)?;
+        let mechanism = Cow::Borrowed(self.mechanism.name());
+        let frame = channel.send(&SaslHandshakeRequest { mechanism }, version).await?;
+        let response = frame.decode()?;
+        if response.error_code == ErrorCode::None.code() {
+            return Ok(());
+        }
+        let reason = match response.mechanisms.is_empty() {
+            true => format!("it answered SaslHandshake with {}", name_of(response.error_code)),
+            false => format!("it does not serve {}, but {}", self.mechanism, response.mechanisms.join(", ")),
+        };
+        Err(ChannelError::Refused { address: channel.address(), reason: Arc::from(reason) })
+    }
+}
+
+/// Where a client gets its tokens.
+fn token_source(value: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> Result<Source, String> {
+    let url = value("sasl.oauthbearer.token.endpoint.url").unwrap_or_default();
+    if let Some(path) = url.strip_prefix("file://") {
+        return Ok(Source::TokenFile(path.into()));
+    }
+    if !url.starts_with("https://") {
+        return Err(
+            "OAUTHBEARER needs a token: set sasl.oauthbearer.token.endpoint.url to https://HOST/PATH or file:///PATH"
+                .into(),
+        );
+    }
+    let module = jaas.map(login_module).transpose().map_err(|why| format!("sasl.jaas.config: {why}"))?;
+    let option = |name: &str| Some(module.as_ref()?.option(name)?.to_owned());
+    // Since Kafka 4.1 they have configs of their own (KIP-1139); the options of the JAAS line are older.
+    let either = |config: &str, older: &str| value(config).filter(|value| !value.is_empty()).or_else(|| option(older));
+    let id = either("sasl.oauthbearer.client.credentials.client.id", "clientId");
+    let secret = either("sasl.oauthbearer.client.credentials.client.secret", "clientSecret");
+    let (Some(id), Some(secret)) = (id, secret) else {
+        return Err("sasl.oauthbearer.client.credentials.client.id and .client.secret are missing".to_owned());
+    };
+    let scope = either("sasl.oauthbearer.scope", "scope").map(|scope| ("scope", scope));
+    let tls = Arc::new(TlsClient::new(TlsSettings::read(&option)?)?);
+    let authorization = Secret::new(format!("Basic {}", STANDARD.encode(format!("{id}:{secret}"))));
+    let mut form = form_urlencoded::Serializer::new(String::new());
+    let body = form.append_pair("grant_type", "client_credentials").extend_pairs(scope).finish();
+    Ok(Source::Endpoint(Box::new(TokenEndpoint { url, tls, authorization, body, last: Mutex::default() })))
+}
+
+fn name_of(code: i16) -> &'static str {
+    ErrorCode::from_code(code).map_or("an unknown error", ErrorCode::name)
+}
+
+/// Text that nobody can guess, and that is never made twice: 32 letters and digits.
+///
+/// # Panics
+/// When the system has no randomness.
+#[must_use]
+pub fn random_text() -> String {
+    random_bytes::<16>().iter().map(|byte| format!("{byte:02x}")).collect()
+}
+
+/// Returns bytes from the operating system's secure random generator.
+///
+/// # Panics
+/// Panics if the system has no such generator.
+#[must_use]
+pub fn random_bytes<const N: usize>() -> [u8; N] {
+    let mut bytes = [0; N];
+    SystemRandom::new().fill(&mut bytes).expect("the system has randomness");
+    bytes
+}
+
+#[cfg(test)]
+mod tests {
+    use super::ClientSecurity;
+
+    fn read(configs: &[(&str, &str)]) -> Result<bool, String> {
+        let value = |name: &str| configs.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
+        ClientSecurity::read(&value).map(|security| security.is_some())
+    }
+
+    #[test]
+    fn a_clients_configs_are_kafkas() {
+        assert_eq!(read(&[]), Ok(false));
+        let jaas =
+            "org.apache.kafka.common.security.scram.ScramLoginModule required username=\"a\" password=\"s3cret\";";
+        let scram =
+            [("security.protocol", "sasl_plaintext"), ("sasl.mechanism", "SCRAM-SHA-256"), ("sasl.jaas.config", jaas)];
+        assert_eq!(read(&scram), Ok(true));
+        for (configs, why) in [
+            (vec![("security.protocol", "TLS")], "there are PLAINTEXT, SSL"),
+            (vec![("security.protocol", "SASL_PLAINTEXT")], "GSSAPI (Kerberos) is not served"),
+            (vec![scram[0], scram[1]], "sasl.jaas.config is missing"),
+            (vec![scram[0], scram[1], ("sasl.jaas.config", "C required username=\"a\";")], "has no password"),
+            (vec![("security.protocol", "SSL"), ("ssl.truststore.location", "/none")], "ssl.truststore.location /none"),
+            (vec![("security.protocol", "SSL"), ("ssl.enabled.protocols", "TLSv1")], "ssl.enabled.protocols"),
+            (vec![scram[0], ("sasl.mechanism", "OAUTHBEARER")], "file:///PATH"),
+            (
+                vec![
+                    scram[0],
+                    ("sasl.mechanism", "OAUTHBEARER"),
+                    ("sasl.oauthbearer.token.endpoint.url", "https://id.example/token"),
+                ],
+                "client.id",
+            ),
+        ] {
+            let told = read(&configs).expect_err("it is wrong");
+            assert!(told.contains(why), "{told}");
+        }
+    }
+}

@@ -1,0 +1,433 @@
+//! The other nodes of a cluster, as a node asks them: a value that it is handed, so that a simulation can stand in for
+//! the network.
+//!
+//! A question ends with one answer or one error. A process that has gone is told apart from one that is silent: its
+//! connections end, and a new one is refused.
+
+use crate::outbound::channel::{Channel, ChannelError, ChannelOptions, Encoded, ResponseBody};
+use crate::outbound::client_security::{ClientSecurity};
+use parking_lot::Mutex;
+use protocol::wire::{Decode, Encode, EncodeError, Reader, Request, Writer};
+use protocol::{ApiKey, frame};
+use std::collections::{BTreeMap, VecDeque};
+use std::fmt;
+use std::marker::PhantomData;
+use std::sync::{Arc, OnceLock};
+use tokio::io::AsyncReadExt;
+use tokio::net::TcpStream;
+use tokio::runtime::Handle;
+use tokio::sync::{mpsc, oneshot};
+use tokio::task::AbortHandle;
+use tokio::time::{Duration, Instant};
+
+/// Requests to one node that wait for its connection. More are refused at once.
+const WAITING_MAX: usize = 256;
+/// How long a connection may take. Nodes of a cluster are near each other.
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the log tells that a node does not let this one in.
+const REFUSAL_SAID_EVERY: Duration = Duration::from_secs(30);
+/// How long nothing is tried after a connection has failed while a node is watched.
+const WATCH_PAUSE: Duration = Duration::from_millis(200);
+/// Connections of a watch in one such pause. A proxy before a dead node takes each and closes it at once.
+const WATCH_ATTEMPTS_MAX: u32 = 8;
+
+/// Where a node listens for others.
+#[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Address {
+    /// Host name or address.
+    pub host: String,
+    /// Port.
+    pub port: u16,
+}
+
+impl fmt::Display for Address {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.host.contains(':') {
+            write!(f, "[{}]:{}", self.host, self.port)
+        } else {
+            write!(f, "{}:{}", self.host, self.port)
+        }
+    }
+}
+
+/// A request for another node.
+#[derive(Clone, Debug)]
+pub struct Outbound {
+    /// Its API.
+    pub key: ApiKey,
+    /// Its version, which the other node has to serve.
+    pub version: i16,
+    /// Everything after its header.
+    pub body: Vec<u8>,
+    /// How long to wait for the response.
+    pub timeout: Duration,
+}
+
+impl Outbound {
+    /// A request in this version.
+    ///
+    /// # Errors
+    /// When it cannot be written in this version.
+    pub fn new<R: Request + Encode>(request: &R, version: i16, timeout: Duration) -> Result<Self, EncodeError> {
+        let mut writer = Writer::default();
+        request.encode(&mut writer, version)?;
+        Ok(Self { key: R::KEY, version, body: writer.buf, timeout })
+    }
+
+    /// The request as a whole frame, its size first.
+    ///
+    /// # Errors
+    /// When it is longer than a frame may be.
+    pub fn frame(&self, correlation_id: i32, client_id: &str) -> Result<Vec<u8>, EncodeError> {
+        frame::encode_request(self.key, self.version, correlation_id, Some(client_id), &Encoded(&self.body))
+    }
+}
+
+/// Why there is no response.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+pub enum PeerError {
+    /// Nothing listens there any more: the process has gone.
+    #[error("nothing listens there")]
+    Gone,
+    /// The connection ended, or there was none. Whether the request was carried out is not known.
+    #[error("{0}")]
+    Broken(String),
+    /// There was no response in time.
+    #[error("it did not respond in time")]
+    Silent,
+}
+
+/// Takes what became of a request. Called once, on a thread that must not be held up.
+pub type Answered = Box<dyn FnOnce(Result<ResponseBody, PeerError>) + Send>;
+
+/// Is told again and again while nothing listens at an address, and whether something has since the watch began.
+pub type Gone = Box<dyn Fn(bool) + Send + Sync>;
+
+/// Ends with a watched node's watch.
+pub type Watch = Box<dyn Send + Sync>;
+
+/// The way to the other nodes.
+pub trait Peers: fmt::Debug + Send + Sync {
+    /// Sends a request. Requests to one address are sent in the order of these calls.
+    fn ask(&self, to: &Address, request: Outbound, answered: Answered);
+
+    /// Calls `gone` whenever nothing listens at `address`, until the result is dropped.
+    fn watch(&self, address: &Address, gone: Gone) -> Watch;
+
+    /// Keeps the connections on the caller's event loop, which saves two changes of threads for each request. Has no
+    /// effect after the first request, or where there are no sockets.
+    fn run_on_this_loop(&self) {}
+}
+
+impl dyn Peers {
+    /// Asks, and hands the decoded response to `see`.
+    ///
+    /// # Errors
+    /// See [`PeerError`].
+    pub async fn exchange<R: Request + Encode, T>(
+        &self,
+        to: &Address,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+        see: impl FnOnce(R::Response<'_>) -> T,
+    ) -> Result<T, PeerError> {
+        self.begin(to, request, version, timeout)?.response(see).await
+    }
+
+    /// Sends a request now, for a caller who has something else to wait for before it takes the response.
+    ///
+    /// # Errors
+    /// When the request cannot be written in this version.
+    pub fn begin<R: Request + Encode>(
+        &self,
+        to: &Address,
+        request: &R,
+        version: i16,
+        timeout: Duration,
+    ) -> Result<Asked<R>, PeerError> {
+        let outbound = Outbound::new(request, version, timeout).map_err(broken)?;
+        let (answered, answer) = oneshot::channel();
+        self.ask(to, outbound, Box::new(|outcome| drop(answered.send(outcome))));
+        Ok(Asked { answer, version, request: PhantomData })
+    }
+}
+
+/// A request of the type `R` that was sent.
+#[derive(Debug)]
+pub struct Asked<R> {
+    answer: oneshot::Receiver<Result<ResponseBody, PeerError>>,
+    version: i16,
+    request: PhantomData<fn(R)>,
+}
+
+impl<R: Request> Asked<R> {
+    /// Hands the decoded response to `see`.
+    ///
+    /// # Errors
+    /// See [`PeerError`].
+    pub async fn response<T>(self, see: impl FnOnce(R::Response<'_>) -> T) -> Result<T, PeerError> {
+        let body = self.answer.await.map_err(|_| broken("the node stops"))??;
+        Ok(see(R::Response::decode(&mut Reader::new(&body), self.version).map_err(broken)?))
+    }
+}
+
+fn broken(why: impl fmt::Display) -> PeerError {
+    PeerError::Broken(why.to_string())
+}
+
+struct Command {
+    request: Outbound,
+    answered: Answered,
+}
+
+/// The other nodes over sockets: one connection to each, all on one thread.
+pub struct SocketPeers {
+    runtime: Arc<OnceLock<Runtime>>,
+    options: ChannelOptions,
+    nodes: Mutex<BTreeMap<Address, mpsc::Sender<Command>>>,
+}
+
+impl fmt::Debug for SocketPeers {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("SocketPeers").field("nodes", &self.nodes.lock().keys().collect::<Vec<_>>()).finish()
+    }
+}
+
+/// An event loop that somebody runs: a thread of the peers' own, until they are dropped, or the caller.
+struct Runtime {
+    handle: Handle,
+    _until_dropped: Option<oneshot::Sender<()>>,
+}
+
+impl Runtime {
+    /// Begins a thread. Without one every node is silent, which its log says.
+    fn begin(name: &str) -> std::io::Result<Runtime> {
+        let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+        let handle = runtime.handle().clone();
+        let (until_dropped, dropped) = oneshot::channel::<()>();
+        let body = move || drop(runtime.block_on(dropped));
+        std::thread::Builder::new().name(format!("peers-{name}")).spawn(body)?;
+        Ok(Runtime { handle, _until_dropped: Some(until_dropped) })
+    }
+}
+
+impl SocketPeers {
+    /// Connections are named `client_id`, and protected as `security` says. The thread that they live on begins with
+    /// the first question: a node that is alone has none.
+    #[must_use]
+    pub fn on_demand(client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
+        Self::on(Arc::default(), client_id, security)
+    }
+
+    /// More connections on the same thread. A node answers the requests of one connection in their order, so those that
+    /// may wait there must not stand before others.
+    #[must_use]
+    pub fn beside(&self, client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
+        Self::on(Arc::clone(&self.runtime), client_id, security)
+    }
+
+    fn on(runtime: Arc<OnceLock<Runtime>>, client_id: String, security: Option<Arc<ClientSecurity>>) -> Arc<Self> {
+        let options =
+            ChannelOptions { client_id, connect_timeout: CONNECT_TIMEOUT, security, ..ChannelOptions::default() };
+        Arc::new(Self { runtime, options, nodes: Mutex::default() })
+    }
+
+    /// As [`SocketPeers::on_demand`], on an event loop that the caller runs.
+    #[must_use]
+    pub fn new(runtime: Handle, client_id: String) -> Arc<Self> {
+        let peers = Self::on_demand(client_id, None);
+        peers.runtime.get_or_init(|| Runtime { handle: runtime, _until_dropped: None });
+        peers
+    }
+
+    fn runtime(&self) -> &Handle {
+        let begin = || Runtime::begin(&self.options.client_id).expect("a thread for the other nodes can be made");
+        &self.runtime.get_or_init(begin).handle
+    }
+
+    fn sender(&self, to: &Address) -> mpsc::Sender<Command> {
+        let mut nodes = self.nodes.lock();
+        if let Some(known) = nodes.get(to).filter(|known| !known.is_closed()) {
+            return known.clone();
+        }
+        let (sender, receiver) = mpsc::channel(WAITING_MAX);
+        self.runtime().spawn(serve(to.to_string(), self.options.clone(), receiver));
+        nodes.insert(to.clone(), sender.clone());
+        sender
+    }
+}
+
+impl Peers for SocketPeers {
+    fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
+        let refused = self.sender(to).try_send(Command { request, answered });
+        if let Err(mpsc::error::TrySendError::Full(command) | mpsc::error::TrySendError::Closed(command)) = refused {
+            (command.answered)(Err(PeerError::Broken(format!("{WAITING_MAX} requests wait for {to} already"))));
+        }
+    }
+
+    fn watch(&self, address: &Address, gone: Gone) -> Watch {
+        let task = self.runtime().spawn(watch(address.to_string(), self.options.clone(), gone));
+        Box::new(Watching(task.abort_handle()))
+    }
+
+    fn run_on_this_loop(&self) {
+        self.runtime.get_or_init(|| Runtime { handle: Handle::current(), _until_dropped: None });
+    }
+}
+
+struct Watching(AbortHandle);
+
+impl Drop for Watching {
+    fn drop(&mut self) {
+        self.0.abort();
+    }
+}
+
+/// The requests to one node that are not sent yet.
+struct Waiting {
+    commands: mpsc::Receiver<Command>,
+    /// The oldest ones, with their deadlines; [`WAITING_MAX`] at most.
+    taken: VecDeque<(Instant, Command)>,
+}
+
+impl Waiting {
+    /// Waits until `taken` has a request; false when none will come any more.
+    async fn has_any(&mut self) -> bool {
+        !self.taken.is_empty() || self.take().await
+    }
+
+    async fn take(&mut self) -> bool {
+        let Some(command) = self.commands.recv().await else { return false };
+        self.taken.push_back((Instant::now() + command.request.timeout, command));
+        true
+    }
+
+    /// Lets requests time out while a connection is made. The kernel of a frozen process still accepts connections, so
+    /// a handshake may take far longer than they can wait.
+    async fn during<T>(&mut self, mut connecting: impl Future<Output = T> + Unpin) -> T {
+        loop {
+            let first = self.taken.iter().map(|(deadline, _)| *deadline).zip(0..).min();
+            let (deadline, at) = first.unwrap_or_else(|| (Instant::now(), 0));
+            let has_room = self.taken.len() < WAITING_MAX;
+            tokio::select! {
+                connected = &mut connecting => return connected,
+                true = self.take(), if has_room => {}
+                () = tokio::time::sleep_until(deadline), if first.is_some() => {
+                    let (_, late) = self.taken.remove(at).expect("it was found there");
+                    (late.answered)(Err(PeerError::Silent));
+                }
+            }
+        }
+    }
+}
+
+/// Sends the requests to one node over one connection, which is made again when it has ended.
+async fn serve(address: String, options: ChannelOptions, commands: mpsc::Receiver<Command>) {
+    let mut channel: Option<Channel> = None;
+    let mut said: Option<Instant> = None;
+    let mut waiting = Waiting { commands, taken: VecDeque::new() };
+    while waiting.has_any().await {
+        let open = match channel.take().filter(|channel| !channel.is_closed()) {
+            Some(open) => Ok(open),
+            None => waiting.during(Channel::connect(&address, options.clone())).await,
+        };
+        if let Err(error) = &open
+            && options.security.is_some()
+            && !matches!(error, ChannelError::Connect { is_refused: true, .. })
+            && said.is_none_or(|said| said.elapsed() > REFUSAL_SAID_EVERY)
+        {
+            // A wrong certificate or password keeps a cluster from its start, and nobody else would say why.
+            tracing::warn!(%error, "another node cannot be spoken to");
+            said = Some(Instant::now());
+        }
+        channel = open.as_ref().ok().cloned();
+        let Some((_, Command { request, answered })) = waiting.taken.pop_front() else { continue };
+        let begun = match open {
+            Ok(open) => begin(&open, &request).await,
+            Err(error) => Err(error),
+        };
+        match begun {
+            Err(error) => answered(Err(peer_error(&address, error).await)),
+            Ok(exchange) => {
+                let address = address.clone();
+                tokio::spawn(async move {
+                    answered(match exchange.response().await {
+                        Ok(body) => Ok(body),
+                        Err(error) => Err(peer_error(&address, error).await),
+                    });
+                });
+            }
+        }
+    }
+}
+
+async fn begin(channel: &Channel, request: &Outbound) -> Result<crate::outbound::channel::Exchange, ChannelError> {
+    let Outbound { key, version, body, timeout } = request;
+    if !channel.broker_versions(*key).is_some_and(|range| (range.min..=range.max).contains(version)) {
+        return Err(ChannelError::UnsupportedVersion {
+            address: channel.address(),
+            api: key.name(),
+            theirs: "in other versions".to_owned(),
+            ours: format!("version {version}"),
+        });
+    }
+    channel.start_encoded(*key, *version, body, *timeout).await
+}
+
+/// Turns the error of a connection into one of its node. After a connection has ended a new one is tried: only that
+/// tells whether the process has ended, too.
+async fn peer_error(address: &str, error: ChannelError) -> PeerError {
+    match error {
+        ChannelError::Connect { is_refused: true, .. } => PeerError::Gone,
+        ChannelError::Timeout { .. } => PeerError::Silent,
+        ChannelError::Closed { .. } if is_refused(address).await => PeerError::Gone,
+        error => PeerError::Broken(error.to_string()),
+    }
+}
+
+async fn is_refused(address: &str) -> bool {
+    let connected = tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(address)).await;
+    matches!(connected, Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused)
+}
+
+/// Holds a connection that says nothing. When it ends, the next one tells whether the process is there.
+async fn watch(address: String, options: ChannelOptions, gone: Gone) {
+    let mut has_listened = false;
+    let (mut since, mut attempts) = (Instant::now(), 0);
+    loop {
+        if attempts == WATCH_ATTEMPTS_MAX {
+            tokio::time::sleep_until(since + WATCH_PAUSE).await;
+            (since, attempts) = (Instant::now(), 0);
+        }
+        attempts += 1;
+        if options.security.is_some() {
+            // A stranger that says nothing would be shown the door.
+            match Channel::connect(&address, options.clone()).await {
+                Ok(channel) => {
+                    has_listened = true;
+                    channel.ended().await;
+                    continue;
+                }
+                Err(ChannelError::Connect { is_refused: true, .. }) => gone(has_listened),
+                Err(_) => {}
+            }
+            tokio::time::sleep(WATCH_PAUSE).await;
+            continue;
+        }
+        match tokio::time::timeout(CONNECT_TIMEOUT, TcpStream::connect(&address)).await {
+            Ok(Ok(mut stream)) => {
+                has_listened = true;
+                // It ends with the process. Whatever else the other side does with it, the next one is tried.
+                while stream.read(&mut [0; 64]).await.is_ok_and(|read| read > 0) {}
+                continue;
+            }
+            Ok(Err(error)) if error.kind() == std::io::ErrorKind::ConnectionRefused => gone(has_listened),
+            Ok(Err(_)) | Err(_) => {}
+        }
+        tokio::time::sleep(WATCH_PAUSE).await;
+    }
+}
+
+#[cfg(test)]
+mod tests;

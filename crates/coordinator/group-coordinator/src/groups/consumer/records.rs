@@ -1,0 +1,156 @@
+//! The records of a consumer group.
+
+use super::{ConsumerGroup, Member, ResolvedRegex, Sessions};
+use crate::assignor::TopicPartitions;
+use crate::groups::Group;
+use crate::record::{Record, keys};
+use crate::groups::step::{KeptGroup};
+use protocol::messages as m;
+use std::borrow::Cow;
+
+keys! {
+    partition_metadata_key(group_id) = consumer_group_partition_metadata_key::ConsumerGroupPartitionMetadataKey;
+    member_key(group_id, member_id) = consumer_group_member_metadata_key::ConsumerGroupMemberMetadataKey;
+    epoch_key(group_id) = consumer_group_metadata_key::ConsumerGroupMetadataKey;
+    target_epoch_key(group_id) = consumer_group_target_assignment_metadata_key::ConsumerGroupTargetAssignmentMetadataKey;
+    target_key(group_id, member_id) = consumer_group_target_assignment_member_key::ConsumerGroupTargetAssignmentMemberKey;
+    current_key(group_id, member_id) = consumer_group_current_member_assignment_key::ConsumerGroupCurrentMemberAssignmentKey;
+    regex_key(group_id, regular_expression) = consumer_group_regular_expression_key::ConsumerGroupRegularExpressionKey;
+}
+
+/// A member's subscription.
+pub(super) fn member(group: &str, id: &str, member: &Member) -> Record {
+    Record::ConsumerMember(member_key(group, id), Some(member.metadata()))
+}
+
+pub(super) fn no_member(group: &str, id: &str) -> Record {
+    Record::ConsumerMember(member_key(group, id), None)
+}
+
+/// The group's epoch.
+pub(super) fn epoch(group: &str, epoch: i32, metadata_hash: i64) -> Record {
+    let value =
+        m::consumer_group_metadata_value::ConsumerGroupMetadataValue { epoch, metadata_hash, ..Default::default() };
+    Record::Consumer(epoch_key(group), Some(value))
+}
+
+pub(super) fn no_epoch(group: &str) -> Record {
+    Record::Consumer(epoch_key(group), None)
+}
+
+pub(super) fn no_partition_metadata(group: &str) -> Record {
+    Record::ConsumerPartitions(partition_metadata_key(group), None)
+}
+
+/// The epoch of the target, and when it was computed.
+pub(super) fn target_epoch(group: &str, assignment_epoch: i32, assignment_timestamp: i64) -> Record {
+    let value = m::consumer_group_target_assignment_metadata_value::ConsumerGroupTargetAssignmentMetadataValue {
+        assignment_epoch,
+        assignment_timestamp,
+        ..Default::default()
+    };
+    Record::ConsumerTarget(target_epoch_key(group), Some(value))
+}
+
+pub(super) fn no_target_epoch(group: &str) -> Record {
+    Record::ConsumerTarget(target_epoch_key(group), None)
+}
+
+/// A member's target.
+pub(super) fn target(group: &str, member: &str, target: &TopicPartitions) -> Record {
+    use m::consumer_group_target_assignment_member_value::{ConsumerGroupTargetAssignmentMemberValue, TopicPartition};
+    let topics = target.iter().map(|(topic, partitions)| TopicPartition {
+        topic_id: *topic,
+        partitions: partitions.iter().copied().collect(),
+        ..TopicPartition::default()
+    });
+    let value = ConsumerGroupTargetAssignmentMemberValue { topic_partitions: topics.collect(), ..Default::default() };
+    Record::ConsumerTargetMember(target_key(group, member), Some(value))
+}
+
+pub(super) fn no_target(group: &str, member: &str) -> Record {
+    Record::ConsumerTargetMember(target_key(group, member), None)
+}
+
+/// The partitions that a member has.
+pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
+    Record::ConsumerCurrent(current_key(group, id), Some(member.current()))
+}
+
+pub(super) fn no_current(group: &str, member: &str) -> Record {
+    Record::ConsumerCurrent(current_key(group, member), None)
+}
+
+/// The topics that an expression stands for.
+pub(super) fn regex(group: &str, regex: &str, resolved: &ResolvedRegex) -> Record {
+    let value = m::consumer_group_regular_expression_value::ConsumerGroupRegularExpressionValue {
+        topics: resolved.topics.iter().cloned().map(Cow::Owned).collect(),
+        version: resolved.version,
+        timestamp: resolved.timestamp,
+        ..Default::default()
+    };
+    Record::ConsumerRegex(regex_key(group, regex), Some(value))
+}
+
+pub(super) fn no_regex(group: &str, regex: &str) -> Record {
+    Record::ConsumerRegex(regex_key(group, regex), None)
+}
+
+impl KeptGroup for ConsumerGroup {
+    fn is_removed_by(record: &Record) -> bool {
+        matches!(record, Record::Consumer(_, None))
+    }
+
+    fn of(group: &mut Group) -> Option<&mut Self> {
+        if let Group::Consumer(group, _) = group { Some(group) } else { None }
+    }
+
+    fn into_group(self) -> Group {
+        Group::Consumer(self, Sessions::default())
+    }
+
+    fn apply(&mut self, record: &Record) {
+        match record {
+            Record::Consumer(_, Some(value)) => self.set_epoch(value.epoch, value.metadata_hash),
+            Record::ConsumerPartitions(_, value) => self.set_has_partition_metadata(value.is_some()),
+            Record::ConsumerMember(key, Some(value)) => {
+                self.update_member(&key.member_id, |member| member.apply_metadata(value));
+            }
+            Record::ConsumerMember(key, None) => self.remove_member(&key.member_id),
+            Record::ConsumerTarget(_, Some(value)) => {
+                self.set_target_epoch(value.assignment_epoch, value.assignment_timestamp);
+            }
+            Record::ConsumerTarget(_, None) => self.set_target_epoch(-1, 0),
+            Record::ConsumerTargetMember(key, value) => {
+                let target = value.as_ref().map(|value| {
+                    let topics = value.topic_partitions.iter();
+                    topics.map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect())).collect()
+                });
+                self.set_target(&key.member_id, target);
+            }
+            Record::ConsumerCurrent(key, Some(value)) => {
+                self.update_member(&key.member_id, |member| member.apply_current(value));
+            }
+            Record::ConsumerCurrent(key, None) if self.members.contains_key(&*key.member_id) => {
+                self.update_member(&key.member_id, |member| {
+                    (member.epoch, member.previous_epoch) = (super::LEAVE, super::LEAVE);
+                    member.assigned.clear();
+                    member.revoking.clear();
+                });
+            }
+            Record::ConsumerRegex(key, value) => {
+                let resolved = value.as_ref().map(|value| ResolvedRegex {
+                    topics: value.topics.iter().map(ToString::to_string).collect(),
+                    version: value.version,
+                    timestamp: value.timestamp,
+                });
+                self.set_regex(&key.regular_expression, resolved);
+            }
+            // The first removes the group, which its owner does; the others are of other groups.
+            _ => {}
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,130 @@
+//! The records of a share group.
+
+use super::{Live, Member, ShareGroup, States};
+use crate::assignor::TopicPartitions;
+use crate::groups::Group;
+use crate::record::{Record, keys};
+use crate::groups::step::{KeptGroup};
+use protocol::messages as m;
+
+keys! {
+    member_key(group_id, member_id) = share_group_member_metadata_key::ShareGroupMemberMetadataKey;
+    epoch_key(group_id) = share_group_metadata_key::ShareGroupMetadataKey;
+    target_epoch_key(group_id) = share_group_target_assignment_metadata_key::ShareGroupTargetAssignmentMetadataKey;
+    target_key(group_id, member_id) = share_group_target_assignment_member_key::ShareGroupTargetAssignmentMemberKey;
+    current_key(group_id, member_id) = share_group_current_member_assignment_key::ShareGroupCurrentMemberAssignmentKey;
+    states_key(group_id) = share_group_state_partition_metadata_key::ShareGroupStatePartitionMetadataKey;
+}
+
+/// A member's subscription.
+pub(super) fn member(group: &str, id: &str, member: &Member) -> Record {
+    Record::ShareMember(member_key(group, id), Some(member.metadata()))
+}
+
+pub(super) fn no_member(group: &str, id: &str) -> Record {
+    Record::ShareMember(member_key(group, id), None)
+}
+
+/// The group's epoch.
+pub(super) fn epoch(group: &str, epoch: i32, metadata_hash: i64) -> Record {
+    let value = m::share_group_metadata_value::ShareGroupMetadataValue { epoch, metadata_hash, ..Default::default() };
+    Record::Share(epoch_key(group), Some(value))
+}
+
+pub(super) fn no_epoch(group: &str) -> Record {
+    Record::Share(epoch_key(group), None)
+}
+
+/// The epoch of the target, and when it was computed.
+pub(super) fn target_epoch(group: &str, assignment_epoch: i32, assignment_timestamp: i64) -> Record {
+    let value = m::share_group_target_assignment_metadata_value::ShareGroupTargetAssignmentMetadataValue {
+        assignment_epoch,
+        assignment_timestamp,
+        ..Default::default()
+    };
+    Record::ShareTarget(target_epoch_key(group), Some(value))
+}
+
+pub(super) fn no_target_epoch(group: &str) -> Record {
+    Record::ShareTarget(target_epoch_key(group), None)
+}
+
+/// A member's target.
+pub(super) fn target(group: &str, member: &str, target: &TopicPartitions) -> Record {
+    use m::share_group_target_assignment_member_value::{ShareGroupTargetAssignmentMemberValue, TopicPartition};
+    let topics = target.iter().map(|(topic, partitions)| TopicPartition {
+        topic_id: *topic,
+        partitions: partitions.iter().copied().collect(),
+        ..TopicPartition::default()
+    });
+    let value = ShareGroupTargetAssignmentMemberValue { topic_partitions: topics.collect(), ..Default::default() };
+    Record::ShareTargetMember(target_key(group, member), Some(value))
+}
+
+pub(super) fn no_target(group: &str, member: &str) -> Record {
+    Record::ShareTargetMember(target_key(group, member), None)
+}
+
+/// The partitions that a member fetches from.
+pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
+    Record::ShareCurrent(current_key(group, id), Some(member.current()))
+}
+
+pub(super) fn no_current(group: &str, member: &str) -> Record {
+    Record::ShareCurrent(current_key(group, member), None)
+}
+
+/// The partitions that the share coordinator has a state for.
+pub(super) fn states(group: &str, states: &States) -> Record {
+    Record::ShareStates(states_key(group), Some(states.value()))
+}
+
+pub(super) fn no_states(group: &str) -> Record {
+    Record::ShareStates(states_key(group), None)
+}
+
+impl KeptGroup for ShareGroup {
+    fn is_removed_by(record: &Record) -> bool {
+        matches!(record, Record::Share(_, None))
+    }
+
+    fn of(group: &mut Group) -> Option<&mut Self> {
+        if let Group::Share(group, _) = group { Some(group) } else { None }
+    }
+
+    fn into_group(self) -> Group {
+        Group::Share(self, Live::default())
+    }
+
+    fn apply(&mut self, record: &Record) {
+        match record {
+            Record::Share(_, Some(value)) => (self.epoch, self.metadata_hash) = (value.epoch, value.metadata_hash),
+            Record::ShareMember(key, Some(value)) => {
+                self.members.entry(key.member_id.to_string()).or_default().apply_metadata(value);
+            }
+            Record::ShareMember(key, None) => drop(self.members.remove(&*key.member_id)),
+            Record::ShareTarget(_, value) => {
+                let told = value.as_ref().map(|value| (value.assignment_epoch, value.assignment_timestamp));
+                (self.target_epoch, self.target_timestamp) = told.unwrap_or((-1, 0));
+            }
+            Record::ShareTargetMember(key, Some(value)) => {
+                let topics = value.topic_partitions.iter();
+                let target = topics.map(|topic| (topic.topic_id, topic.partitions.iter().copied().collect())).collect();
+                self.targets.insert(key.member_id.to_string(), target);
+            }
+            Record::ShareTargetMember(key, None) => drop(self.targets.remove(&*key.member_id)),
+            Record::ShareCurrent(key, Some(value)) => {
+                self.members.entry(key.member_id.to_string()).or_default().apply_current(value);
+            }
+            Record::ShareCurrent(key, None) => {
+                if let Some(member) = self.members.get_mut(&*key.member_id) {
+                    (member.epoch, member.previous_epoch) = (super::LEAVE, super::LEAVE);
+                    member.assigned.clear();
+                }
+            }
+            Record::ShareStates(_, value) => self.states = value.as_ref().map(States::of),
+            // The first removes the group, which its owner does; the others are of other groups.
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,156 @@
+//! Transcripts of the share protocol: what a member is told, and what is in the log of it.
+
+use super::*;
+use crate::groups::consumer::tests_support::{image};
+use crate::testing::World;
+use crate::{Reply, Settings};
+use protocol::messages::alter_share_group_offsets_request::{
+    AlterShareGroupOffsetsRequestPartition, AlterShareGroupOffsetsRequestTopic,
+};
+use protocol::messages::share_group_heartbeat_request::ShareGroupHeartbeatRequest;
+use types::{Timestamp, Uuid};
+
+const T: Uuid = Uuid(1);
+
+fn world() -> World {
+    World::with_image(Settings::default(), image(&[("t", 2), ("u", 1)]))
+}
+
+fn beat(world: &mut World, member: &str, epoch: i32, topics: &[&'static str]) -> Result<Heartbeat, Refusal> {
+    let request = ShareGroupHeartbeatRequest {
+        group_id: "g".into(),
+        member_id: member.into(),
+        member_epoch: epoch,
+        subscribed_topic_names: (!topics.is_empty()).then(|| topics.iter().map(|name| (*name).into()).collect()),
+        ..ShareGroupHeartbeatRequest::default()
+    };
+    let ticket = world.ask(1, |groups, cx, effects| groups.share_heartbeat(cx, &request, effects));
+    match world.reply(ticket) {
+        Some(Ok(Reply::ShareHeartbeat(said))) => Ok(*said),
+        Some(Err(refusal)) => Err(refusal),
+        other => panic!("no answer to a heartbeat: {other:?}"),
+    }
+}
+
+/// The member's epoch, and the partitions of `t` that it is told, if it is told some.
+fn told(said: &Heartbeat) -> (i32, Option<Vec<i32>>) {
+    let assignment = said.response.assignment.as_ref();
+    let topics = assignment.map(|assignment| assignment.topic_partitions.iter().filter(|topic| topic.topic_id == T));
+    (said.response.member_epoch, topics.map(|topics| topics.flat_map(|topic| topic.partitions.clone()).collect()))
+}
+
+/// The share coordinator has done what it was asked for.
+fn begun(world: &mut World, initialize: &Initialize, is_there: bool) {
+    let topics = initialize.topics.iter().map(|(topic, of)| (*topic, of.keys().copied().collect())).collect();
+    let now = world.now;
+    world.shard.decide(|groups, effects| groups.share_begun(now, "g", &topics, is_there, effects));
+    world.commit();
+}
+
+fn kinds(world: &World, mark: usize) -> String {
+    let kind = |record: &Record| {
+        let (key, value) = record.encode();
+        format!("{}{}", key[1], if value.is_some() { "" } else { "-" })
+    };
+    world.log[mark..].iter().map(kind).collect::<Vec<_>>().join(" ")
+}
+
+/// The order of epochs and records is what Kafka 4.4.0 was seen to do.
+#[test]
+fn a_new_group_reads_nothing_before_there_is_a_state_for_it() {
+    let mut world = world();
+    let first = beat(&mut world, "a", 0, &["t"]).unwrap();
+    assert_eq!(told(&first), (2, Some(vec![])));
+    assert_eq!(kinds(&world, 0), "10 11 13 12 14 15");
+    let initialize = first.initialize.expect("there is no state yet");
+    assert_eq!(initialize.state_epoch, 2);
+    assert_eq!(initialize.topics, BTreeMap::from([(T, BTreeMap::from([(0, -1), (1, -1)]))]));
+    world.pass(10);
+    begun(&mut world, &initialize, true);
+    let mark = world.log.len();
+    world.pass(400);
+    let second = beat(&mut world, "a", 2, &[]).unwrap();
+    assert_eq!((told(&second), second.initialize), ((2, None), None), "the last target is too young");
+    assert_eq!(kinds(&world, mark), "11");
+    world.pass(2_000);
+    assert_eq!(told(&beat(&mut world, "a", 2, &[]).unwrap()), (3, Some(vec![0, 1])));
+    assert_eq!(kinds(&world, mark), "11 13 12 14");
+    world.pass(2_000);
+    assert_eq!(told(&beat(&mut world, "b", 0, &["t"]).unwrap()).0, 4, "the state is there: it reads at once");
+    world.reload();
+    assert_eq!(told(&beat(&mut world, "a", 3, &[]).unwrap()).0, 4);
+}
+
+/// A group waited for its partitions until the clock had caught up: found by the simulator.
+#[test]
+fn a_clock_that_was_put_back_holds_up_no_partitions() {
+    let mut world = world();
+    world.now.wall = Timestamp(10_000_000);
+    let initialize = beat(&mut world, "a", 0, &["t"]).unwrap().initialize.expect("there is no state yet");
+    begun(&mut world, &initialize, true);
+    world.now.wall = Timestamp(8_000_000);
+    assert_eq!(told(&beat(&mut world, "a", 2, &[]).unwrap()), (3, Some(vec![0, 1])));
+}
+
+#[test]
+fn what_the_share_coordinator_does_not_confirm_is_asked_for_again() {
+    let mut world = world();
+    let first = beat(&mut world, "a", 0, &["t"]).unwrap().initialize.unwrap();
+    world.pass(29_000);
+    assert_eq!(beat(&mut world, "a", 2, &[]).unwrap().initialize, None);
+    world.pass(2_000);
+    let again = beat(&mut world, "a", 2, &[]).unwrap().initialize;
+    assert_eq!(again.as_ref(), Some(&first), "half a minute is over");
+    begun(&mut world, &first, false);
+    assert_eq!(beat(&mut world, "a", 2, &[]).unwrap().initialize, again, "it has refused");
+}
+
+#[test]
+fn members_are_refused_leave_and_time_out() {
+    let mut world = world();
+    let code = |said: Result<Heartbeat, Refusal>| said.map_or_else(|refusal| refusal.code, |_| ErrorCode::None);
+    assert_eq!(code(beat(&mut world, "a", 0, &[])), ErrorCode::InvalidRequest);
+    assert_eq!(code(beat(&mut world, "a", 1, &[])), ErrorCode::GroupIdNotFound);
+    assert_eq!(code(beat(&mut world, "a", 0, &["t"])), ErrorCode::None);
+    assert_eq!(code(beat(&mut world, "b", 2, &[])), ErrorCode::UnknownMemberId);
+    assert_eq!(code(beat(&mut world, "a", 7, &[])), ErrorCode::FencedMemberEpoch);
+    assert_eq!(code(beat(&mut world, "b", 0, &["t"])), ErrorCode::None);
+    let mark = world.log.len();
+    assert_eq!(beat(&mut world, "b", LEAVE, &[]).unwrap().response.member_epoch, LEAVE);
+    assert_eq!(kinds(&world, mark), "14- 13- 10- 11");
+    let mark = world.log.len();
+    world.pass(45_000);
+    assert_eq!(kinds(&world, mark), "14- 13- 10- 11 12", "the last one is silent");
+    assert_eq!(world.commit_offset("a", -1, 0, 5), ErrorCode::GroupIdNotFound);
+    assert_eq!(world.delete("g"), ErrorCode::None);
+    assert_eq!(world.log.last(), Some(&records::no_epoch("g")));
+}
+
+#[test]
+fn an_empty_group_is_told_where_to_begin_and_forgets() {
+    let mut world = world();
+    let partition = |partition_index, start_offset| AlterShareGroupOffsetsRequestPartition {
+        partition_index,
+        start_offset,
+        ..AlterShareGroupOffsetsRequestPartition::default()
+    };
+    let topics = [AlterShareGroupOffsetsRequestTopic {
+        topic_name: "t".into(),
+        partitions: vec![partition(0, 7), partition(9, 7)],
+        ..AlterShareGroupOffsetsRequestTopic::default()
+    }];
+    let ticket = world.ask(0, |groups, cx, effects| groups.alter_share_offsets(cx, "g", &topics, effects));
+    let Some(Ok(Reply::ShareAltered(altered))) = world.reply(ticket) else { panic!("it is refused") };
+    let codes: Vec<i16> = altered.topics[0].partitions.iter().map(|one| one.error_code).collect();
+    assert_eq!(codes, [0, ErrorCode::UnknownTopicOrPartition.code()]);
+    assert_eq!(altered.initialize.topics, BTreeMap::from([(T, BTreeMap::from([(0, 7)]))]));
+    begun(&mut world, &altered.initialize, true);
+    let ticket = world.ask(0, |groups, cx, effects| groups.delete_share_offsets(cx, "g", &["t", "u"], effects));
+    let Some(Ok(Reply::ShareDeleted(deleted))) = world.reply(ticket) else { panic!("it is refused") };
+    assert_eq!(deleted.topics, Places::from([(T, ("t".to_owned(), BTreeSet::from([0])))]));
+    assert_eq!(deleted.unknown.len(), 1, "{deleted:?}");
+    beat(&mut world, "a", 0, &["u"]).unwrap();
+    let ticket = world.ask(0, |groups, cx, effects| groups.alter_share_offsets(cx, "g", &topics, effects));
+    let refused = world.reply(ticket).expect("an answer").expect_err("the group has a member");
+    assert_eq!(refused.code, ErrorCode::NonEmptyGroup);
+}

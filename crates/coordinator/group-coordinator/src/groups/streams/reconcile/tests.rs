@@ -1,0 +1,68 @@
+//! Changes of a member's role in a task. How tasks move between members is in the transcripts, and for random groups in
+//! `tests/machine/streams.rs`.
+
+use super::*;
+use crate::groups::step::{KeptGroup};
+use crate::groups::streams::{records};
+use std::sync::Arc;
+
+fn task() -> Task {
+    (Arc::from("1"), 0)
+}
+
+fn with(role: Role) -> Tasks {
+    let mut tasks = Tasks::default();
+    tasks.of_mut(role).insert(task());
+    tasks
+}
+
+/// A group whose target is of epoch 3. `a` has the task in one role and `b`, of another process, in another.
+fn group(of_a: Option<Role>, of_b: Option<Role>) -> StreamsGroup {
+    let mut group = StreamsGroup::default();
+    for (id, role) in [("a", of_a), ("b", of_b)] {
+        let mut member = Member { epoch: 2, assigned: role.map(with).unwrap_or_default(), ..Member::default() };
+        member.said.process_id = id.into();
+        group.apply(&records::member("g", id, member.said.clone()));
+        group.apply(&records::current("g", id, &member));
+    }
+    group.apply(&records::target_epoch("g", 3, 0));
+    group
+}
+
+fn step(group: &StreamsGroup, target: Role, owned: Option<Role>) -> Member {
+    let (target, owned) = (with(target), owned.map(with).unwrap_or_default());
+    let reconciliation = Reconciliation { group, id: "a", target: &target, owned: Some(&owned) };
+    reconciliation.step(&group.members()["a"]).unwrap()
+}
+
+#[test]
+fn a_standby_goes_on_until_it_can_take_the_task_over() {
+    let waits = step(&group(Some(Role::Standby), Some(Role::Active)), Role::Active, Some(Role::Standby));
+    assert_eq!((waits.state, waits.assigned), (MemberState::UnreleasedTasks, with(Role::Standby)));
+    let takes = step(&group(Some(Role::Standby), None), Role::Active, Some(Role::Standby));
+    assert_eq!((takes.state, takes.epoch, takes.assigned), (MemberState::Stable, 3, with(Role::Active)));
+    assert_eq!(takes.since[&task()], 3);
+}
+
+#[test]
+fn an_active_task_goes_on_as_a_standby_at_once_and_is_free_when_its_owner_says_so() {
+    let next = step(&group(Some(Role::Active), None), Role::Standby, Some(Role::Active));
+    assert_eq!((next.state, next.epoch), (MemberState::UnrevokedTasks, 2));
+    assert_eq!((next.assigned, next.revoking), (with(Role::Standby), with(Role::Active)));
+    let done = step(&group(Some(Role::Active), None), Role::Standby, Some(Role::Standby));
+    assert_eq!(
+        (done.state, done.assigned, done.revoking),
+        (MemberState::Stable, with(Role::Standby), Tasks::default())
+    );
+}
+
+#[test]
+fn a_member_of_a_newer_version_begins_anew() {
+    let group = group(None, None);
+    let member = Member { state: MemberState::Unknown, ..Member::default() };
+    let (target, owned) = (Tasks::default(), with(Role::Active));
+    let step = |owned| Reconciliation { group: &group, id: "a", target: &target, owned }.step(&member);
+    assert_eq!(step(Some(&owned)).unwrap_err().code, ErrorCode::FencedMemberEpoch);
+    assert_eq!(step(None).unwrap_err().code, ErrorCode::FencedMemberEpoch);
+    assert_eq!(step(Some(&target)).unwrap().state, MemberState::Stable);
+}

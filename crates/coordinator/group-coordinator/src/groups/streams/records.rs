@@ -1,0 +1,144 @@
+//! The records of a streams group.
+
+use super::tasks::{Task, listed, read};
+use super::{LEAVE, Live, Member, StreamsGroup, Tasks};
+use crate::groups::Group;
+use crate::record::{Record, keys};
+use crate::groups::step::{KeptGroup};
+use protocol::messages as m;
+use protocol::messages::streams_group_target_assignment_member_value::TaskIds;
+use std::collections::BTreeSet;
+
+keys! {
+    member_key(group_id, member_id) = streams_group_member_metadata_key::StreamsGroupMemberMetadataKey;
+    epoch_key(group_id) = streams_group_metadata_key::StreamsGroupMetadataKey;
+    topology_key(group_id) = streams_group_topology_key::StreamsGroupTopologyKey;
+    target_epoch_key(group_id) = streams_group_target_assignment_metadata_key::StreamsGroupTargetAssignmentMetadataKey;
+    target_key(group_id, member_id) = streams_group_target_assignment_member_key::StreamsGroupTargetAssignmentMemberKey;
+    current_key(group_id, member_id) = streams_group_current_member_assignment_key::StreamsGroupCurrentMemberAssignmentKey;
+}
+
+/// The things that a member says of itself.
+pub(super) fn member(
+    group: &str,
+    id: &str,
+    said: m::streams_group_member_metadata_value::StreamsGroupMemberMetadataValue<'static>,
+) -> Record {
+    Record::StreamsMember(member_key(group, id), Some(said))
+}
+
+pub(super) fn no_member(group: &str, id: &str) -> Record {
+    Record::StreamsMember(member_key(group, id), None)
+}
+
+/// The group's epoch, and what held when it began.
+pub(super) fn epoch(group: &str, head: m::streams_group_metadata_value::StreamsGroupMetadataValue<'static>) -> Record {
+    Record::Streams(epoch_key(group), Some(head))
+}
+
+pub(super) fn no_epoch(group: &str) -> Record {
+    Record::Streams(epoch_key(group), None)
+}
+
+/// The application's topology.
+pub(super) fn topology(
+    group: &str,
+    topology: m::streams_group_topology_value::StreamsGroupTopologyValue<'static>,
+) -> Record {
+    Record::StreamsTopology(topology_key(group), Some(topology))
+}
+
+pub(super) fn no_topology(group: &str) -> Record {
+    Record::StreamsTopology(topology_key(group), None)
+}
+
+/// The epoch of the target, and when it was computed.
+pub(super) fn target_epoch(group: &str, assignment_epoch: i32, assignment_timestamp: i64) -> Record {
+    let value = m::streams_group_target_assignment_metadata_value::StreamsGroupTargetAssignmentMetadataValue {
+        assignment_epoch,
+        assignment_timestamp,
+        ..Default::default()
+    };
+    Record::StreamsTarget(target_epoch_key(group), Some(value))
+}
+
+pub(super) fn no_target_epoch(group: &str) -> Record {
+    Record::StreamsTarget(target_epoch_key(group), None)
+}
+
+/// A member's target.
+pub(super) fn target(group: &str, member: &str, target: &Tasks) -> Record {
+    let ids = |tasks: &BTreeSet<Task>| {
+        listed(tasks, |subtopology_id, partitions| TaskIds { subtopology_id, partitions, ..TaskIds::default() })
+    };
+    let value = m::streams_group_target_assignment_member_value::StreamsGroupTargetAssignmentMemberValue {
+        active_tasks: ids(&target.active),
+        standby_tasks: ids(&target.standby),
+        warmup_tasks: ids(&target.warmup),
+        ..Default::default()
+    };
+    Record::StreamsTargetMember(target_key(group, member), Some(value))
+}
+
+pub(super) fn no_target(group: &str, member: &str) -> Record {
+    Record::StreamsTargetMember(target_key(group, member), None)
+}
+
+/// The tasks that a member has.
+pub(super) fn current(group: &str, id: &str, member: &Member) -> Record {
+    Record::StreamsCurrent(current_key(group, id), Some(member.current()))
+}
+
+pub(super) fn no_current(group: &str, member: &str) -> Record {
+    Record::StreamsCurrent(current_key(group, member), None)
+}
+
+impl KeptGroup for StreamsGroup {
+    fn is_removed_by(record: &Record) -> bool {
+        matches!(record, Record::Streams(_, None))
+    }
+
+    fn of(group: &mut Group) -> Option<&mut Self> {
+        if let Group::Streams(group, _) = group { Some(group) } else { None }
+    }
+
+    fn into_group(self) -> Group {
+        Group::Streams(self, Live::default())
+    }
+
+    fn apply(&mut self, record: &Record) {
+        match record {
+            Record::Streams(_, Some(value)) => self.head.clone_from(value),
+            Record::StreamsTopology(_, value) => self.topology.clone_from(value),
+            Record::StreamsMember(key, Some(value)) => {
+                self.members.entry(key.member_id.to_string()).or_default().said.clone_from(value);
+            }
+            Record::StreamsMember(key, None) => drop(self.members.remove(&*key.member_id)),
+            Record::StreamsTarget(_, value) => {
+                let told = value.as_ref().map(|value| (value.assignment_epoch, value.assignment_timestamp));
+                (self.target_epoch, self.target_timestamp) = told.unwrap_or((-1, 0));
+            }
+            Record::StreamsTargetMember(key, Some(value)) => {
+                let tasks = |ids: &[TaskIds<'_>]| read(ids.iter().map(|of| (&*of.subtopology_id, &*of.partitions)));
+                let target = Tasks {
+                    active: tasks(&value.active_tasks),
+                    standby: tasks(&value.standby_tasks),
+                    warmup: tasks(&value.warmup_tasks),
+                };
+                self.targets.insert(key.member_id.to_string(), target);
+            }
+            Record::StreamsTargetMember(key, None) => drop(self.targets.remove(&*key.member_id)),
+            Record::StreamsCurrent(key, Some(value)) => {
+                self.members.entry(key.member_id.to_string()).or_default().apply_current(value);
+            }
+            Record::StreamsCurrent(key, None) => {
+                if let Some(member) = self.members.get_mut(&*key.member_id) {
+                    let said = std::mem::take(&mut member.said);
+                    *member = Member { said, epoch: LEAVE, previous_epoch: LEAVE, ..Member::default() };
+                }
+            }
+            // The first removes the group, which its owner does; the others are of other groups.
+            _ => {}
+        }
+    }
+}

@@ -1,0 +1,105 @@
+//! The needs of topologies. The rules are those of Kafka Streams; the numbers are worked out by hand.
+
+use super::super::tests_support::topic;
+use super::*;
+use crate::groups::consumer::tests_support::{image};
+
+fn info(name: &'static str, partitions: i32) -> TopicInfo<'static> {
+    let of = topic(name, partitions);
+    TopicInfo { name: of.name, partitions: of.partitions, replication_factor: 0, ..TopicInfo::default() }
+}
+
+fn subtopology(id: &'static str, sources: &[&'static str], sinks: &[&'static str]) -> Subtopology<'static> {
+    let names = |names: &[&'static str]| names.iter().map(|name| Cow::Borrowed(*name)).collect();
+    Subtopology {
+        subtopology_id: id.into(),
+        source_topics: names(sources),
+        repartition_sink_topics: names(sinks),
+        ..Subtopology::default()
+    }
+}
+
+fn of(subtopologies: Vec<Subtopology<'static>>) -> StreamsGroupTopologyValue<'static> {
+    StreamsGroupTopologyValue { subtopologies, ..StreamsGroupTopologyValue::default() }
+}
+
+fn joined(
+    sources: &[i16],
+    repartitioned: &[i16],
+) -> protocol::messages::streams_group_topology_value::CopartitionGroup {
+    protocol::messages::streams_group_topology_value::CopartitionGroup {
+        source_topics: sources.to_vec(),
+        repartition_source_topics: repartitioned.to_vec(),
+        ..Default::default()
+    }
+}
+
+#[test]
+fn a_repartition_topic_is_as_large_as_the_largest_topic_that_feeds_it() {
+    let mut counts = subtopology("2", &[], &[]);
+    counts.repartition_source_topics = vec![info("second", 0)];
+    counts.state_changelog_topics = vec![info("log", 0)];
+    let mut middle = subtopology("1", &["b"], &["second"]);
+    middle.repartition_source_topics = vec![info("first", 0)];
+    let topology = of(vec![counts, middle, subtopology("0", &["a"], &["first"])]);
+    let configured = configure(&topology, &image(&[("a", 6), ("b", 2)])).unwrap();
+    let sized = [("first", 6), ("log", 6), ("second", 6)].map(|(name, count)| (name.to_owned(), count));
+    assert_eq!(configured.internal, BTreeMap::from(sized));
+    assert_eq!(configured.missing[0].replication_factor, -1);
+    assert!(configured.subtopologies.is_empty(), "nothing runs before they are there");
+    let all = image(&[("a", 6), ("b", 2), ("first", 6), ("second", 6), ("log", 6)]);
+    let tasks = |configured: &Configured| configured.subtopologies.values().map(|of| of.tasks).collect::<Vec<_>>();
+    assert_eq!(tasks(&configure(&topology, &all).unwrap()), [6, 6, 6]);
+}
+
+#[test]
+fn repartition_topics_that_feed_each_other_take_the_size_from_outside() {
+    let mut looped = subtopology("0", &["a"], &["again"]);
+    looped.repartition_source_topics = vec![info("again", 0)];
+    let configured = configure(&of(vec![looped.clone()]), &image(&[("a", 3)])).unwrap();
+    assert_eq!(configured.internal["again"], 3);
+    looped.source_topics.clear();
+    let refusal = configure(&of(vec![looped]), &image(&[])).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::StreamsInvalidTopology);
+    assert!(refusal.message.contains("again"), "{refusal}");
+}
+
+#[test]
+fn topics_that_are_joined_have_equally_many_partitions() {
+    let mut joins = subtopology("0", &["a", "b"], &[]);
+    joins.copartition_groups = vec![joined(&[0, 1], &[])];
+    let problem = |topology, topics: &[(&str, i32)]| configure(&topology, &image(topics)).unwrap().problem;
+    let why = "Following topics do not have the same number of partitions: [{a=2, b=3}]".to_owned();
+    assert_eq!(problem(of(vec![joins.clone()]), &[("a", 2), ("b", 3)]), Some(Problem::IncorrectlyPartitioned(why)));
+    assert_eq!(problem(of(vec![joins]), &[("a", 2), ("b", 2)]), None);
+    // A repartition topic takes the size of the topic that it is joined with, not of what feeds it.
+    let mut joins = subtopology("1", &["b"], &[]);
+    joins.repartition_source_topics = vec![info("a-again", 0)];
+    joins.copartition_groups = vec![joined(&[0], &[0])];
+    let topology = of(vec![subtopology("0", &["a"], &["a-again"]), joins]);
+    assert_eq!(configure(&topology, &image(&[("a", 7), ("b", 3)])).unwrap().internal["a-again"], 3);
+}
+
+#[test]
+fn an_internal_topic_of_another_size_is_not_touched() {
+    let mut counts = subtopology("0", &["a"], &[]);
+    counts.state_changelog_topics = vec![info("log", 0)];
+    let configured = configure(&of(vec![counts]), &image(&[("a", 3), ("log", 2)])).unwrap();
+    let why = "Existing topic log has different number of partitions: expected 3, found 2".to_owned();
+    assert_eq!((configured.problem, configured.missing), (Some(Problem::IncorrectlyPartitioned(why)), vec![]));
+}
+
+#[test]
+fn missing_source_topics_are_named_three_at_most() {
+    let configured = configure(&of(vec![subtopology("0", &["d", "c", "b", "a", "e"], &[])]), &image(&[("e", 1)]));
+    let why = "Source topics a, b, c and 1 additional topics are missing.".to_owned();
+    assert_eq!(configured.unwrap().problem, Some(Problem::MissingSourceTopics(why)));
+}
+
+#[test]
+fn a_topology_has_no_more_tasks_than_a_coordinator_can_share_out() {
+    let mut wide = subtopology("0", &["a"], &["wide"]);
+    wide.repartition_source_topics = vec![info("wide", i32::MAX)];
+    let refusal = configure(&of(vec![wide]), &image(&[("a", 1)])).unwrap_err();
+    assert_eq!(refusal.code, ErrorCode::StreamsInvalidTopology);
+}

@@ -1,0 +1,17 @@
+//! The inputs and errors that the parsers of all formats share.
+
+
+/// A schema that another one refers to.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct Import {
+    /// The name that it is referred to by: an Avro type's full name, a `$ref`, or the path of a Protobuf import.
+    pub name: String,
+    /// Its text.
+    pub text: String,
+}
+
+/// The reason why a text is no schema.
+#[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct Invalid(pub String);
+

@@ -1,0 +1,466 @@
+//! A plan as a topology.
+//!
+//! Records keep the bytes of their keys, in the format of the topic that they come from, so that equal keys stay in the
+//! same partition and most of them are never read. Rows have the columns of all sources side by side.
+
+use crate::ast::{JoinKind, Shape};
+use crate::expr::Expr;
+use crate::formats::{Format, Layout};
+use crate::planner::plan::{Group, Plan};
+use crate::planner::reader::{Keys, Reader, without_window};
+use crate::planner::relation::{How, Joined, Node, Relation};
+use crate::source::{PSEUDO, Source, Windowing};
+use crate::value::{Row, Value};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+use streams_dsl::{
+    EmitStrategy, Fault, JoinWindows, KGroupedStream, KStream, KTable, SessionWindows, StreamsBuilder, TimeWindows,
+    Windowed,
+};
+use types::Timestamp;
+
+mod subqueries;
+mod unions;
+
+/// A key's bytes.
+pub(crate) type Key = Vec<u8>;
+
+type Events = KStream<Key, Option<Row>>;
+type Rows = KTable<Key, Row>;
+
+/// The rows of a part of a plan.
+enum Flow {
+    Events(Events),
+    Rows(Rows),
+}
+
+impl Flow {
+    /// The rows for which a condition is true.
+    fn filtered(self, test: Option<Expr>) -> Flow {
+        match (self, test) {
+            (Flow::Events(events), Some(test)) => {
+                Flow::Events(events.filter(move |_, row| row.as_ref().is_some_and(|row| test.is_true(&row.0))))
+            }
+            (Flow::Rows(rows), Some(test)) => Flow::Rows(rows.filter(move |_, row| test.is_true(&row.0))),
+            (flow, None) => flow,
+        }
+    }
+}
+
+/// The rows that a plan's columns are worked out from.
+enum Results {
+    Flow(Flow),
+    Windows(KTable<Windowed<Key>, Row>),
+}
+
+/// A key that may have a window beside it.
+pub(crate) trait Bounded: Clone + Send + Sync + 'static {
+    fn key(&self) -> &Key;
+    fn window(&self) -> Option<(Timestamp, Timestamp)>;
+}
+
+impl Bounded for Key {
+    fn key(&self) -> &Key {
+        self
+    }
+
+    fn window(&self) -> Option<(Timestamp, Timestamp)> {
+        None
+    }
+}
+
+impl Bounded for Windowed<Key> {
+    fn key(&self) -> &Key {
+        &self.key
+    }
+
+    fn window(&self) -> Option<(Timestamp, Timestamp)> {
+        Some((self.start, self.end))
+    }
+}
+
+/// Where a plan's results go.
+pub(crate) trait End {
+    fn take<K: Bounded>(self, results: &KStream<K, Option<Row>>);
+}
+
+/// Stores get names of their own, so that an update of the engine finds them again.
+struct Builder<'a> {
+    topology: &'a StreamsBuilder,
+    stores: u32,
+    left_out: Arc<AtomicU64>,
+    /// The relation that is being built is a side of a join, or a part of one.
+    is_joining: bool,
+}
+
+/// Builds a plan and hands its results to `end`.
+pub(crate) fn build(topology: &StreamsBuilder, plan: &Plan, end: impl End) {
+    match (Builder { topology, stores: 0, left_out: plan.left_out.clone(), is_joining: false }).plan(plan) {
+        Results::Flow(Flow::Events(events)) => end.take(&events),
+        Results::Flow(Flow::Rows(rows)) => end.take(&rows.to_stream()),
+        Results::Windows(rows) => end.take(&rows.to_stream()),
+    }
+}
+
+/// A row for each item of the longest array; the others end with `NULL`. `width` is that of the rows that come.
+fn with_rows(events: &Events, makers: Vec<Expr>, width: usize) -> Events {
+    events.flat_map_values(move |_, row| {
+        let Some(Row(row)) = row else { return Vec::new() };
+        let arrays: Vec<Value> = makers
+            .iter()
+            .map(|maker| match maker.kind {
+                crate::expr::Kind::Call(function, ref arguments) => {
+                    let arguments: Vec<Value> = arguments.iter().map(|argument| argument.value(row)).collect();
+                    (function.run)(&arguments, &maker.of).unwrap_or_default()
+                }
+                _ => Value::Null,
+            })
+            .collect();
+        let items = |array: &Value| if let Value::Array(items) = array { items.to_vec() } else { Vec::new() };
+        let arrays: Vec<Vec<Value>> = arrays.iter().map(items).collect();
+        let longest = arrays.iter().map(Vec::len).max().unwrap_or(0);
+        let made = |at: usize| {
+            let items = arrays.iter().map(|items| items.get(at).cloned().unwrap_or_default());
+            let mut made = row.clone();
+            made.resize(width, Value::Null);
+            made.extend(items);
+            Some(Row(made))
+        };
+        (0..longest).map(made).collect()
+    })
+}
+
+/// The bytes of a key that is made of expressions; `None` where a part is `NULL`.
+fn key_of(key: &Layout, by: &[Expr], row: &[Value]) -> Option<Key> {
+    let parts: Vec<Value> = by.iter().map(|one| one.value(row)).collect();
+    if parts.iter().any(Value::is_null) { None } else { key.encode(&parts) }
+}
+
+impl Builder<'_> {
+    fn store(&mut self, what: &str) -> String {
+        self.stores += 1;
+        format!("{what}-{}", self.stores)
+    }
+
+    /// Builds the sides of a join.
+    fn joining<T>(&mut self, build: impl FnOnce(&mut Self) -> T) -> T {
+        let before = std::mem::replace(&mut self.is_joining, true);
+        let built = build(self);
+        self.is_joining = before;
+        built
+    }
+
+    fn plan(&mut self, plan: &Plan) -> Results {
+        let flow = self.relation(&plan.relation).filtered(plan.filter.clone());
+        let flow = match flow {
+            Flow::Events(events) if !plan.rows.is_empty() => {
+                Flow::Events(with_rows(&events, plan.rows.clone(), plan.relation.columns.len()))
+            }
+            flow => flow,
+        };
+        match &plan.group {
+            Some(group) => self.group(flow, plan, group),
+            None => Results::Flow(flow),
+        }
+    }
+
+    /// The selected columns of a query in brackets as rows.
+    fn query(&mut self, plan: &Plan) -> Flow {
+        let columns = plan.evaluated.clone();
+        let selected = move |row: &Row| Row(columns.iter().map(|column| column.value(&row.0)).collect());
+        match (self.plan(plan), plan.windowing()) {
+            (Results::Flow(Flow::Events(events)), _) => {
+                Flow::Events(events.map_values(move |_, row| row.as_ref().map(&selected)))
+            }
+            (Results::Flow(Flow::Rows(rows)), _) => Flow::Rows(rows.map_values(move |_, row| selected(row))),
+            (Results::Windows(rows), windowing) => {
+                let windowing = windowing.expect("a window has its kind");
+                let bare = rows.to_stream().map(move |bounded, row: &Option<Row>| {
+                    let key = bounded.map(|one| with_window(one.key.clone(), windowing, (one.start, one.end)));
+                    (key, row.as_ref().map(&selected))
+                });
+                Flow::Rows(bare.to_table(self.store("windows")))
+            }
+        }
+    }
+
+    fn relation(&mut self, relation: &Relation) -> Flow {
+        match &relation.node {
+            Node::Source(source, used) => self.source(source, used),
+            Node::Join(join) => self.join(join),
+            Node::Latest(windows) => self.latest(windows),
+            Node::Queries(plans) => self.union(plans),
+            Node::KeyedUnion(plans) => self.keyed_union(plans),
+            Node::Distinct(all) => self.distinct(all),
+            Node::Subquery(subquery) => self.subquery(subquery),
+        }
+    }
+
+    fn source(&mut self, source: &Arc<Source>, used: &[bool]) -> Flow {
+        let reader = Reader::new(source.clone(), used.to_vec());
+        let topic = self.topology.stream::<Vec<u8>, Option<Vec<u8>>>(&source.topic);
+        let left_out = self.left_out.clone();
+        let mut events: Events = topic.try_decode(move |raw| {
+            reader.fetch_schemas(raw).map_err(Fault::Unavailable)?;
+            let read = reader.read(raw);
+            if read.is_none() {
+                left_out.fetch_add(1, Ordering::Relaxed);
+            }
+            Ok(read)
+        });
+        // The topic is partitioned by bytes that hold a schema's id, and the join's other side by the key as JSON.
+        // Selecting the key again makes the streams library repartition the records before they are joined.
+        if self.is_joining && source.keys() > 0 && matches!(source.key.format, Format::WithSchema(_)) {
+            events = events.select_key(|key, _| key.cloned());
+        }
+        if source.is_table { Flow::Rows(events.to_table(self.store("rows"))) } else { Flow::Events(events) }
+    }
+
+    /// The newest window of each key. A window that is deleted takes its key away, unless there is a newer one.
+    fn latest(&mut self, windows: &Relation) -> Flow {
+        let Flow::Rows(rows) = self.relation(windows) else { unreachable!("only tables have newest rows") };
+        let place = |name: &str| windows.columns.iter().position(|column| column.name == name);
+        let (time, start) = place(PSEUDO[0]).zip(place(PSEUDO[3])).expect("rows with windows have both");
+        let (keys, windowing) = (Keys::new(windows), windows.window);
+        let bare = move |key: Option<&Key>, row: &Option<Row>| {
+            let key = key?;
+            let (bare, _) = without_window(key, windowing)?;
+            // A row without a time stands for one that was deleted.
+            let row = row.clone().or_else(|| keys.row(key).map(Row))?;
+            Some((bare.to_vec(), row))
+        };
+        let by_key = rows.to_stream().map(move |key, row| bare(key, row).unzip());
+        let newest = move |_: &Key, row: &Option<Row>, known: Row| match row {
+            Some(row) if known.0.is_empty() || row.0[start] >= known.0[start] => row.clone(),
+            _ => known,
+        };
+        let newest = by_key.group_by_key().aggregate(Row::default, newest, self.store("latest"));
+        // An aggregate's first result also tells of its start, which has no columns.
+        Flow::Rows(newest.filter(move |_, row| row.0.get(time).is_some_and(|time| !time.is_null())))
+    }
+
+    /// One side of a join, with the key that both sides need.
+    fn side(&mut self, join: &Joined, side: usize) -> Flow {
+        let relation = if side == 0 { &join.left } else { &join.right };
+        let flow = self.relation(relation);
+        if !join.rekeys[side] {
+            return flow;
+        }
+        let (key, by) = (join.key.clone(), join.on[side].clone());
+        match flow {
+            Flow::Events(events) => Flow::Events(events.select_key(move |_, row| key_of(&key, &by, &row.as_ref()?.0))),
+            Flow::Rows(rows) => {
+                // A deleted row has nothing but its key, and that is enough.
+                let keys = Keys::new(relation);
+                let moved = rows.to_stream().map(move |old, row: &Option<Row>| {
+                    let of_key = || old.and_then(|old| keys.row(old));
+                    let new = match row {
+                        Some(row) => key_of(&key, &by, &row.0),
+                        None => of_key().and_then(|row| key_of(&key, &by, &row)),
+                    };
+                    (new, row.clone())
+                });
+                Flow::Rows(moved.to_table(self.store("rekeyed")))
+            }
+        }
+    }
+
+    fn join(&mut self, join: &Joined) -> Flow {
+        let widths = [join.left.columns.len(), join.right.columns.len()];
+        let own_key = if join.has_own_key { join.on.clone() } else { Default::default() };
+        let both = move |left: Option<&Row>, right: Option<&Row>| {
+            let mut row = Vec::with_capacity(widths[0] + widths[1] + own_key[0].len());
+            // Rows of which no column is used have none.
+            for (side, end) in [(left, widths[0]), (right, widths[0] + widths[1])] {
+                row.extend_from_slice(side.map_or(&[], |side| &side.0));
+                row.resize(end, Value::Null);
+            }
+            for (a, b) in own_key[0].iter().zip(&own_key[1]) {
+                row.push(
+                    left.map(|left| a.value(&left.0)).or(right.map(|right| b.value(&right.0))).unwrap_or_default(),
+                );
+            }
+            Row(row)
+        };
+        let (also, kind) = (join.also.clone(), join.kind);
+        // A partner that the other conditions refuse is none.
+        let both = move |left: Option<&Row>, right: Option<&Row>| {
+            let row = both(left, right);
+            match (&also, kind) {
+                (Some(also), JoinKind::Left) if right.is_some() && !also.is_true(&row.0) => both(left, None),
+                (Some(also), JoinKind::Right) if left.is_some() && !also.is_true(&row.0) => both(None, right),
+                _ => row,
+            }
+        };
+        let joined = match self.joining(|builder| (builder.side(join, 0), builder.side(join, 1))) {
+            (Flow::Events(left), Flow::Events(right)) => Flow::Events(streams(&left, &right, join, both)),
+            (Flow::Events(left), Flow::Rows(right)) => Flow::Events(match join.kind {
+                JoinKind::Inner => left.join_table(&right, move |a: &Row, b: &Row| Some(both(Some(a), Some(b)))),
+                _ => left.left_join_table(&right, move |a: &Row, b: Option<&Row>| Some(both(Some(a), b))),
+            }),
+            (Flow::Rows(left), Flow::Rows(right)) if matches!(join.how, How::Foreign) => {
+                let (key, by) = (join.key.clone(), join.on[0].clone());
+                let named = move |_: &Key, row: &Row| key_of(&key, &by, &row.0);
+                Flow::Rows(match join.kind {
+                    JoinKind::Inner => left.join_foreign_key(&right, named, move |a, b| both(Some(a), Some(b))),
+                    _ => left.left_join_foreign_key(&right, named, move |a, b| both(Some(a), b)),
+                })
+            }
+            (Flow::Rows(left), Flow::Rows(right)) => Flow::Rows(match join.kind {
+                JoinKind::Inner => left.join(&right, move |a, b| both(Some(a), Some(b))),
+                JoinKind::Left => left.left_join(&right, move |a, b| both(Some(a), b)),
+                JoinKind::Right => right.left_join(&left, move |b, a| both(a, Some(b))),
+                JoinKind::Full => left.outer_join(&right, both),
+            }),
+            (Flow::Rows(_), Flow::Events(_)) => unreachable!("a table is not joined with a stream"),
+        };
+        joined.filtered(join.also.clone().filter(|_| join.kind == JoinKind::Inner))
+    }
+
+    fn group(&mut self, flow: Flow, plan: &Plan, group: &Group) -> Results {
+        let (key, by) = (group.key.clone(), group.by.clone());
+        let keeps_nulls = group.keeps_nulls;
+        let key_of = move |row: &Row| match () {
+            () if by.is_empty() => Some(Key::new()),
+            () if keeps_nulls => key.encode(&by.iter().map(|one| one.value(&row.0)).collect::<Vec<_>>()),
+            () => key_of(&key, &by, &row.0),
+        };
+        let calls = Arc::new(group.calls.clone());
+        let (first, adds, undoes) = (calls.clone(), calls.clone(), calls.clone());
+        let start = move || Row(first.iter().map(|call| call.start()).collect());
+        let store = self.store("groups");
+        match flow {
+            Flow::Rows(rows) => {
+                let groups = rows.group_by(move |_, row| (key_of(row), row.clone()));
+                let add = move |_: &Key, row: &Row, mut state: Row| {
+                    adds.iter().zip(&mut state.0).for_each(|(call, state)| call.add(state, &row.0));
+                    state
+                };
+                let undo = move |_: &Key, row: &Row, mut state: Row| {
+                    undoes.iter().zip(&mut state.0).for_each(|(call, state)| call.undo(state, &row.0));
+                    state
+                };
+                Results::Flow(Flow::Rows(results(groups.aggregate(start, add, undo, store), plan, group)))
+            }
+            Flow::Events(events) => {
+                let groups = match group.is_keyed {
+                    // Only aggregations without windows drop records without a value by themselves.
+                    true if group.window.is_some() => events.filter(|_, row| row.is_some()).group_by_key(),
+                    true => events.group_by_key(),
+                    false => events.group_by(move |_, row| row.as_ref().and_then(&key_of)),
+                };
+                let add = move |_: &Key, row: &Option<Row>, mut state: Row| {
+                    if let Some(row) = row {
+                        adds.iter().zip(&mut state.0).for_each(|(call, state)| call.add(state, &row.0));
+                    }
+                    state
+                };
+                match &group.window {
+                    None => Results::Flow(Flow::Rows(results(groups.aggregate(start, add, store), plan, group))),
+                    Some(_) => Results::Windows(results(windows(&groups, group, (start, add), store), plan, group)),
+                }
+            }
+        }
+    }
+}
+
+/// How long a window waits where nothing is said: a day less its size, and not at all for final results.
+const GRACE: Duration = Duration::from_secs(24 * 3600);
+
+fn windows(
+    groups: &KGroupedStream<Key, Option<Row>>,
+    group: &Group,
+    (start, add): (
+        impl Fn() -> Row + Send + Sync + 'static,
+        impl Fn(&Key, &Option<Row>, Row) -> Row + Send + Sync + 'static,
+    ),
+    store: String,
+) -> KTable<Windowed<Key>, Row> {
+    let window = group.window.as_ref().expect("the caller has looked");
+    let emit = if group.is_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
+    let grace = |size: Duration| match (window.grace, group.is_final) {
+        (Some(grace), _) => grace,
+        (None, true) => Duration::ZERO,
+        (None, false) => GRACE.saturating_sub(size),
+    };
+    match window.shape {
+        Shape::Tumbling(size) => groups
+            .windowed_by(TimeWindows::of_size(size).grace(grace(size)))
+            .emit_strategy(emit)
+            .aggregate(start, add, store),
+        Shape::Hopping(size, advance) => {
+            let windows = TimeWindows::of_size(size).advance_by(advance).grace(grace(size));
+            groups.windowed_by(windows).emit_strategy(emit).aggregate(start, add, store)
+        }
+        Shape::Session(gap) => {
+            let calls = group.calls.clone();
+            let merge = move |_: &Key, a: Row, b: Row| {
+                Row(calls.iter().zip(a.0.into_iter().zip(b.0)).map(|(call, (a, b))| call.merge(a, b)).collect())
+            };
+            let windows = SessionWindows::of_inactivity_gap(gap).grace(grace(gap));
+            groups.windowed_by_session(windows).emit_strategy(emit).aggregate(start, add, merge, store)
+        }
+    }
+}
+
+/// Rows of what is grouped by, windows and aggregates, and of them those that `HAVING` lets through.
+fn results<K: Bounded>(states: KTable<K, Row>, plan: &Plan, group: &Group) -> KTable<K, Row> {
+    let (key, calls) = (group.key.clone(), group.calls.clone());
+    let keys = group.by.len();
+    let mut used = vec![false; keys];
+    for one in plan.evaluated.iter().chain(&group.having) {
+        one.each_column(&mut |at| {
+            if at < keys {
+                used[at] = true
+            }
+        });
+    }
+    let rows = states.map_values(move |bounded: &K, state: &Row| {
+        let mut row = Vec::with_capacity(keys + 2 + calls.len());
+        row.resize(keys + 2, Value::Null);
+        if used.contains(&true) {
+            key.decode(bounded.key(), |at| used[at], |at, value| row[at] = value);
+        }
+        if let Some((start, end)) = bounded.window() {
+            (row[keys], row[keys + 1]) = (Value::BigInt(start.0), Value::BigInt(end.0));
+        }
+        row.extend(calls.iter().zip(&state.0).map(|(call, state)| call.result(state)));
+        Row(row)
+    });
+    match group.having.clone() {
+        Some(having) => rows.filter(move |_, row| having.is_true(&row.0)),
+        None => rows,
+    }
+}
+
+fn streams(
+    left: &Events,
+    right: &Events,
+    join: &Joined,
+    both: impl Fn(Option<&Row>, Option<&Row>) -> Row + Clone + Send + Sync + 'static,
+) -> Events {
+    let How::Streams(within) = &join.how else { unreachable!("only streams are joined within a time") };
+    let swaps = join.kind == JoinKind::Right;
+    let (before, after) = if swaps { (within.after, within.before) } else { (within.before, within.after) };
+    let windows = JoinWindows::of_time_difference(before.max(after)).before(before).after(after);
+    let windows = match within.grace {
+        Some(grace) => windows.grace(grace),
+        None => windows.grace(GRACE.saturating_sub(before + after)).eager(),
+    };
+    match join.kind {
+        JoinKind::Inner => left.join(right, move |a, b| Some(both(Some(a), Some(b))), windows),
+        JoinKind::Left => left.left_join(right, move |a, b| Some(both(Some(a), b)), windows),
+        JoinKind::Right => right.left_join(left, move |b, a| Some(both(a, Some(b))), windows),
+        JoinKind::Full => left.outer_join(right, move |a, b| Some(both(a, b)), windows),
+    }
+}
+
+/// The times that stand after a key's bytes.
+pub(crate) fn with_window(mut key: Key, windowing: Windowing, (start, end): (Timestamp, Timestamp)) -> Key {
+    if windowing == Windowing::Session {
+        key.extend_from_slice(&end.0.to_be_bytes());
+    }
+    key.extend_from_slice(&start.0.to_be_bytes());
+    key
+}

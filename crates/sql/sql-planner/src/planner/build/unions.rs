@@ -1,0 +1,143 @@
+//! The rows of several queries as one stream or table, and each row only once.
+
+use super::{Builder, Events, Flow, Key, Rows};
+use crate::json::{self, Times};
+use crate::planner::plan::{Plan};
+use crate::planner::reader::{without_window};
+use crate::planner::relation::{Relation};
+use crate::types::Type;
+use crate::value::{Row, Value};
+use std::sync::atomic::{AtomicU64, Ordering};
+use streams_dsl::{Fault, KeyValueStore, Processor, ProcessorContext, Record};
+
+impl Builder<'_> {
+    /// All rows of these queries. It is a table if one of them is.
+    pub(super) fn union(&mut self, plans: &[Plan]) -> Flow {
+        let mut flows: Vec<Flow> = plans.iter().map(|plan| self.query(plan)).collect();
+        if flows.len() == 1 {
+            return flows.remove(0);
+        }
+        let is_table = flows.iter().any(|flow| matches!(flow, Flow::Rows(_)));
+        let flows = (0_u16..).map(u16::to_be_bytes).zip(flows).map(|(number, flow)| match (flow, is_table) {
+            (Flow::Events(events), false) => events,
+            (Flow::Events(events), true) => of_their_own(number, &events),
+            (Flow::Rows(rows), _) => rows.to_stream().map(move |key, row: &Option<Row>| {
+                (key.map(|key: &Key| [&number[..], &key[..]].concat()), row.clone())
+            }),
+        });
+        let all = merged(flows);
+        if is_table { Flow::Rows(all.to_table(self.store("rows"))) } else { Flow::Events(all) }
+    }
+
+    /// All rows of these tables, each under a key such as `2:"ann"`: the number of its query, and its key there.
+    pub(super) fn keyed_union(&mut self, plans: &[Plan]) -> Flow {
+        let changes = (1..).zip(plans).map(|(number, plan): (usize, &Plan)| {
+            let Flow::Rows(rows) = self.query(plan) else { unreachable!("the planner lets only tables come here") };
+            let (layout, windowing) = (plan.result_key().clone(), plan.windowing());
+            let text = move |key: &Key| {
+                let (bare, window) = without_window(key, windowing)?;
+                // An aggregate without GROUP BY has a key without bytes.
+                let shown = if layout.columns.is_empty() { String::new() } else { layout.json_of_bytes(bare)? };
+                let window = window.map(|(start, end)| format!("@{start}-{end}")).unwrap_or_default();
+                Some(format!("{number}:{shown}{window}").into_bytes())
+            };
+            rows.to_stream().map(move |key, row: &Option<Row>| (key.and_then(&text), row.clone()))
+        });
+        let all = merged(changes);
+        Flow::Rows(with_key_column(&all.to_table(self.store("rows"))))
+    }
+
+    /// Of equal events the first; of equal rows of a table one, for as long as there is any.
+    pub(super) fn distinct(&mut self, all: &Relation) -> Flow {
+        let types: Vec<Type> = all.columns.iter().map(|column| column.of.clone()).collect();
+        let key_of = move |row: &Row| Some(as_json(row, &types).into_bytes());
+        match self.relation(all) {
+            Flow::Events(events) => {
+                let name = self.store("seen");
+                let seen = self.topology.key_value_store(&name);
+                let by_row = events.select_key(move |_, row| key_of(row.as_ref()?)).repartition();
+                Flow::Events(by_row.process(&[&name], move || FirstOfEach { seen: seen.clone() }))
+            }
+            rows @ Flow::Rows(_) => Flow::Rows(with_key_column(&self.distinct_rows(rows, key_of))),
+        }
+    }
+
+    /// A table with one of the rows for each key that `key_of` gives.
+    pub(super) fn distinct_rows(
+        &mut self,
+        flow: Flow,
+        key_of: impl Fn(&Row) -> Option<Key> + Send + Sync + 'static,
+    ) -> Rows {
+        let store = self.store("distinct");
+        match flow {
+            Flow::Events(events) => events.select_key(move |_, row| key_of(row.as_ref()?)).to_table(store),
+            Flow::Rows(rows) => {
+                let groups = rows.group_by(move |_, row| (key_of(row), row.clone()));
+                let counts = groups.aggregate(|| Row(vec![Value::BigInt(0)]), counting(1), counting(-1), store);
+                counts.filter(|_, state| count(state) > 0).map_values(|_, state| Row(state.0[1..].to_vec()))
+            }
+        }
+    }
+}
+
+fn merged(all: impl Iterator<Item = Events>) -> Events {
+    all.reduce(|all, events| all.merge(&events)).expect("a union has queries")
+}
+
+/// Events as rows that never change, beside those of other queries. Their keys hold only until the process ends.
+fn of_their_own(number: [u8; 2], events: &Events) -> Events {
+    let count = AtomicU64::new(0);
+    events.map(move |_, row| {
+        let place = count.fetch_add(1, Ordering::Relaxed).to_be_bytes();
+        (Some([&number[..], &place[..]].concat()), row.clone())
+    })
+}
+
+/// Appends the key, which is text, to each row.
+fn with_key_column(rows: &Rows) -> Rows {
+    rows.map_values(|key: &Key, row: &Row| {
+        Row(row.0.iter().cloned().chain([Value::text(String::from_utf8_lossy(key))]).collect())
+    })
+}
+
+/// A row as a JSON array. `NULL` equals `NULL` in it, as SQL's `DISTINCT` wants.
+fn as_json(row: &Row, types: &[Type]) -> String {
+    let mut text = String::from("[");
+    for (at, (value, of)) in row.0.iter().zip(types).enumerate() {
+        text.push_str(if at > 0 { "," } else { "" });
+        json::write(value, of, Times::Numbers, &mut text);
+    }
+    text + "]"
+}
+
+/// The state of equal rows is their number, followed by the columns.
+fn counting(step: i64) -> impl Fn(&Key, &Row, Row) -> Row + Send + Sync + 'static {
+    move |_, row, state| Row([Value::BigInt(count(&state) + step)].into_iter().chain(row.0.iter().cloned()).collect())
+}
+
+fn count(state: &Row) -> i64 {
+    state.0[0].as_i64().expect("the state begins with its count")
+}
+
+/// Forwards the first event of each key. An aggregate would not do: its cache may skip the first result.
+struct FirstOfEach {
+    seen: KeyValueStore<Key, Row>,
+}
+
+impl Processor<Key, Option<Row>> for FirstOfEach {
+    type Key = Option<Key>;
+    type Value = Option<Row>;
+
+    fn process(
+        &mut self,
+        context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
+        record: Record<'_, Key, Option<Row>>,
+    ) -> Result<(), Fault> {
+        let key = record.key.expect("a repartition topic drops events without a key");
+        if context.get(&self.seen, key)?.is_some() {
+            return Ok(());
+        }
+        context.put(&self.seen, key, Some(&Row(vec![Value::Boolean(true)])));
+        context.forward(&None, record.value)
+    }
+}

@@ -1,0 +1,477 @@
+//! A query as the steps that it runs in.
+
+use crate::aggregates::Call;
+use crate::ast::{Emit, Expression, From, Item, Kind as Written, Select, Shape, Window};
+use crate::compile::{Calls, Column, Compiler, OwnTypes, Part};
+use crate::error::{Refused, Result, refuse};
+use crate::expr::{Clock, Expr, Kind};
+use crate::formats::{Format, Layout};
+use crate::planner::reader::{Keys};
+use crate::planner::relation::{Relation, Sources};
+use crate::source::{PSEUDO, Windowing};
+use crate::types::Type;
+use crate::value::Value;
+use std::sync::Arc;
+use std::sync::atomic::AtomicU64;
+
+mod groups;
+
+use groups::{grouped, has_aggregate};
+
+/// A query's steps, in their order.
+#[derive(Debug)]
+pub(crate) struct Plan {
+    pub(crate) relation: Relation,
+    pub(crate) filter: Option<Expr>,
+    /// Arrays whose items become rows, each as one more column.
+    pub(crate) rows: Vec<Expr>,
+    pub(crate) group: Option<Group>,
+    /// The parts of the key where `PARTITION BY` names them.
+    pub(crate) partition: Option<Vec<Expr>>,
+    pub(crate) columns: Vec<Selected>,
+    /// For each column of the key the expressions that are equal to it, over the row that `columns` see.
+    pub(crate) keys: Vec<Vec<Expr>>,
+    pub(crate) order: Vec<(Expr, bool)>,
+    pub(crate) limit: Option<usize>,
+    /// The expressions that are worked out for each result: not those that are in the key already.
+    pub(crate) evaluated: Vec<Expr>,
+    /// How many records were left out, since they are not in the format of their topic.
+    pub(crate) left_out: Arc<AtomicU64>,
+}
+
+/// The groups of a query.
+#[derive(Debug)]
+pub(crate) struct Group {
+    pub(crate) by: Vec<Expr>,
+    /// If records have this key already.
+    pub(crate) is_keyed: bool,
+    /// `DISTINCT` keeps rows with `NULL` in a column, where `GROUP BY` drops them.
+    pub(crate) keeps_nulls: bool,
+    pub(crate) key: Layout,
+    pub(crate) calls: Vec<Call>,
+    pub(crate) window: Option<Window>,
+    pub(crate) is_final: bool,
+    pub(crate) having: Option<Expr>,
+}
+
+/// A column of the result.
+#[derive(Clone, Debug)]
+pub(crate) struct Selected {
+    pub(crate) at: usize,
+    pub(crate) name: String,
+    pub(crate) value: Expr,
+}
+
+impl Plan {
+    /// If its results are rows that change, and not events.
+    pub(crate) fn is_table(&self) -> bool {
+        self.group.is_some() || self.relation.is_table
+    }
+
+    /// How the bytes of the results' keys are read into their rows.
+    pub(crate) fn result_keys(&self) -> Keys {
+        let Some(group) = &self.group else { return Keys::new(&self.relation) };
+        let keys = group.by.len();
+        Keys {
+            key: self.result_key().clone(),
+            window: self.windowing(),
+            places: (0..keys).map(|at| vec![at]).collect(),
+            bounds: Some(keys),
+            width: keys + 2 + group.calls.len(),
+        }
+    }
+
+    /// How the results' keys are written before they are written to a topic.
+    pub(crate) fn result_key(&self) -> &Layout {
+        match &self.group {
+            Some(group) if !group.is_keyed => &group.key,
+            _ => &self.relation.key,
+        }
+    }
+
+    /// The windows that the results' keys have.
+    pub(crate) fn windowing(&self) -> Option<Windowing> {
+        match &self.group {
+            Some(group) => group.window.as_ref().map(|window| match window.shape {
+                Shape::Session(_) => Windowing::Session,
+                Shape::Tumbling(size) | Shape::Hopping(size, _) => Windowing::Time(size),
+            }),
+            None if self.partition.is_some() => None,
+            None => self.relation.window,
+        }
+    }
+}
+
+/// `SELECT ..` as a plan. `keeps` is true where the results are written to a topic, which has its own rules for names.
+pub(crate) fn plan(sources: &dyn Sources, select: &Select, keeps: bool) -> Result<Plan> {
+    if !select.distinct || !keeps && select.emit.is_none() {
+        return plan_over(Relation::read(sources, &select.from, &select.joins, keeps)?, sources, select, keeps);
+    }
+    // In a query that keeps running, the last clauses apply to the rows that DISTINCT lets through.
+    let mut inner = Select { distinct: false, ..select.clone() };
+    let outer = Select {
+        partition_by: std::mem::take(&mut inner.partition_by),
+        order_by: std::mem::take(&mut inner.order_by),
+        emit: inner.emit.take(),
+        limit: inner.limit.take(),
+        ..Select::new(select.at, vec![(select.at, Item::All)], From::source(select.from.name.clone()))
+    };
+    plan_over(Relation::distinct(sources, inner)?, sources, &outer, keeps)
+}
+
+/// `relation` is what the `FROM` of the query reads.
+fn plan_over(relation: Relation, sources: &dyn Sources, select: &Select, keeps: bool) -> Result<Plan> {
+    let (types, clock) = (sources.types(), sources.clock());
+    let is_grouped = is_grouped(select);
+    let mut items =
+        Items { relation: &relation, partition: &select.partition_by, types, clock, keeps }.expand(&select.items)?;
+    let mut filter = select.filter.clone();
+    let of_rows = items.0.iter_mut().map(|(_, _, item)| item).filter(|_| !is_grouped);
+    let relation = relation.with_subqueries(sources, filter.iter_mut().chain(of_rows))?;
+    let mut compiler = Compiler::new(&relation.columns, types, clock);
+    let filter = filter.as_ref().map(|filter| compiler.condition(filter)).transpose()?;
+    let partition = partition(&mut compiler, &relation, select)?;
+    if is_grouped {
+        return grouped(sources, select, (relation, filter), items, keeps);
+    }
+    if let Some(window) = &select.window {
+        return refuse(window.at, "windows are for groups; write GROUP BY, too");
+    }
+    if select.emit == Some(Emit::Final) {
+        return refuse(select.at, "EMIT FINAL waits for windows to close; write WINDOW .. and GROUP BY, too");
+    }
+    let mut makers = RowMakers { width: relation.columns.len(), found: Vec::new() };
+    let items = Named(items.0, items.1, items.2, partition.clone().unwrap_or_default());
+    let columns = items.compile(&relation.columns, &mut makers, keeps)?;
+    if let Some((first, _)) = makers.found.first()
+        && relation.is_table
+    {
+        return Err(Refused::for_streams(*first, "a function that makes rows"));
+    }
+    let mut order = Vec::new();
+    for (by, descends) in &select.order_by {
+        let column = ordered_by(&columns, by)?;
+        let by = column.map_or_else(|| Compiler::new(&relation.columns, types, clock).compile(by), Ok)?;
+        order.push((by, *descends));
+    }
+    let keys = match &partition {
+        Some(by) => by.iter().map(|one| vec![one.clone()]).collect(),
+        None => relation
+            .keys
+            .iter()
+            .map(|equal| equal.iter().filter(|one| one.as_column().is_some()).cloned().collect())
+            .collect(),
+    };
+    let rows = makers.found.into_iter().map(|(_, rows)| rows).collect();
+    Ok(Plan {
+        relation,
+        filter,
+        rows,
+        group: None,
+        partition,
+        columns,
+        keys,
+        order,
+        limit: select.limit,
+        evaluated: Vec::new(),
+        left_out: Arc::default(),
+    })
+}
+
+fn is_grouped(select: &Select) -> bool {
+    let has_calls = select.items.iter().any(|(_, item)| match item {
+        Item::Value(value, _) | Item::Fields(value) => has_aggregate(value),
+        Item::All | Item::AllOf(_) => false,
+    });
+    has_calls || select.having.is_some() || select.distinct || !select.group_by.is_empty()
+}
+
+/// A column of the result that `ORDER BY` names, or counts from 1.
+fn ordered_by(columns: &[Selected], by: &Expression) -> Result<Option<Expr>> {
+    let found = match &by.kind {
+        Written::Column { table: None, name } => columns.iter().find(|column| column.name == *name),
+        Written::Int(number) => Some(&columns[place(by.at, *number, columns.len())?]),
+        _ => None,
+    };
+    Ok(found.map(|column| column.value.clone()))
+}
+
+/// The place of a column that is named by its number.
+fn place(at: usize, number: i32, count: usize) -> Result<usize> {
+    let place = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
+    place
+        .filter(|place| *place < count)
+        .map_or_else(|| refuse(at, format!("{number} stands for a column by its number, and there are {count}")), Ok)
+}
+
+/// `PARTITION BY`; an empty key for `NULL`.
+fn partition(compiler: &mut Compiler<'_>, relation: &Relation, select: &Select) -> Result<Option<Vec<Expr>>> {
+    let Some(first) = select.partition_by.first() else { return Ok(None) };
+    if relation.is_table {
+        return refuse(first.at, "a table's key stays; write GROUP BY to make another table of it");
+    }
+    if let [Expression { kind: Written::Null, .. }] = &select.partition_by[..] {
+        return Ok(Some(Vec::new()));
+    }
+    let mut by = Vec::new();
+    for one in &select.partition_by {
+        let found = compiler.compile(one)?;
+        if found.of == Type::Null {
+            return refuse(one.at, "NULL stands alone after PARTITION BY: it takes the key away");
+        }
+        by.push(found);
+    }
+    Ok(Some(by))
+}
+
+/// The list after `SELECT`, before and after the stars are replaced.
+struct Items<'a> {
+    relation: &'a Relation,
+    partition: &'a [Expression],
+    types: &'a OwnTypes,
+    clock: Clock,
+    keeps: bool,
+}
+
+/// Expressions with the names that they get, and those that are a new key.
+struct Named(Vec<(usize, Option<String>, Expression)>, OwnTypes, Clock, Vec<Expr>);
+
+impl Items<'_> {
+    fn expand(&self, items: &[(usize, Item)]) -> Result<Named> {
+        let mut named = Vec::new();
+        for (at, item) in items {
+            match item {
+                Item::All => self.all(*at, None, &mut named),
+                Item::AllOf(table) => {
+                    if !self.relation.columns.iter().any(|column| column.table == table.text) {
+                        return refuse(table.at, format!("there is no source {} in this query", table.text));
+                    }
+                    self.all(*at, Some(&table.text), &mut named);
+                }
+                Item::Fields(value) => {
+                    let of = Compiler::new(&self.relation.columns, self.types, self.clock).compile(value)?.of;
+                    let Type::Struct(fields) = &of else {
+                        return refuse(value.at, format!("->* gives the fields of a STRUCT, and this is {of}"));
+                    };
+                    for (name, _) in fields.iter() {
+                        let kind = Written::Field(Box::new(value.clone()), name.clone());
+                        named.push((*at, Some(name.clone()), Expression { at: value.at, kind }));
+                    }
+                }
+                Item::Value(value, Some(name)) => {
+                    if PSEUDO.contains(&name.text.as_str()) {
+                        return refuse(
+                            name.at,
+                            format!("{} is a column that each row has already; take another name", name.text),
+                        );
+                    }
+                    named.push((*at, Some(name.text.clone()), value.clone()));
+                }
+                Item::Value(value, None) => named.push((*at, self.own_name(value), value.clone())),
+            }
+        }
+        Ok(Named(named, self.types.clone(), self.clock, Vec::new()))
+    }
+
+    /// The columns that `*` stands for.
+    fn all(&self, at: usize, table: Option<&str>, named: &mut Vec<(usize, Option<String>, Expression)>) {
+        let columns = &self.relation.columns;
+        let is_join = matches!(self.relation.node, crate::planner::relation::Node::Join(..));
+        let is_here = |column: &&Column| {
+            let is_table = table.is_none_or(|table| column.table == table);
+            // Those who wait for an answer see the windows, too.
+            let is_window = !self.keeps && PSEUDO[3..].contains(&column.name.as_str());
+            (matches!(column.part, Part::Key | Part::Value | Part::Header) || is_window) && is_table
+        };
+        let mut found: Vec<&Column> = columns.iter().filter(is_here).collect();
+        // A join's own key stands first; a key that PARTITION BY replaces last.
+        let is_header = |column: &Column| column.part == Part::Header;
+        let is_old_key = |column: &Column| !self.partition.is_empty() && column.part == Part::Key;
+        let rank = |column: &Column| match column.part {
+            Part::Key => 0,
+            Part::Time => 1,
+            _ => 2,
+        };
+        if !is_join {
+            found.sort_by_key(|column| (rank(column), is_header(column)));
+        }
+        found.sort_by_key(|column| (!column.table.is_empty(), is_old_key(column)));
+        // A new key that is no column of the source is not among them.
+        for one in self.partition {
+            let is_here = |name: &String| found.iter().any(|column| column.name == *name);
+            if !matches!(&one.kind, Written::Null)
+                && !matches!(&one.kind, Written::Column { name, .. } if is_here(name))
+            {
+                named.push((at, self.own_name(one), one.clone()));
+            }
+        }
+        for column in found {
+            let name = match is_join && !column.table.is_empty() {
+                true => format!("{}_{}", column.table, column.name),
+                false => column.name.clone(),
+            };
+            let table = Some(column.table.clone());
+            named.push((at, Some(name), Expression { at, kind: Written::Column { table, name: column.name.clone() } }));
+        }
+    }
+
+    /// The name of a column or field.
+    fn own_name(&self, value: &Expression) -> Option<String> {
+        match &value.kind {
+            Written::Column { table, name } => {
+                let is_twice = self.relation.columns.iter().filter(|column| column.name == *name).count() > 1;
+                Some(match table {
+                    Some(table) if is_twice && !table.is_empty() => format!("{table}_{name}"),
+                    _ => name.clone(),
+                })
+            }
+            Written::Field(_, name) => Some(name.clone()),
+            _ => None,
+        }
+    }
+}
+
+impl Named {
+    /// The expressions with their types. `keeps` refuses names that a topic's rows have already.
+    fn compile(&self, columns: &[Column], calls: &mut dyn Calls, keeps: bool) -> Result<Vec<Selected>> {
+        let mut selected: Vec<Selected> = Vec::new();
+        let mut next = 0;
+        let is_key = |value: &Expr| self.3.contains(value);
+        for (at, name, written) in &self.0 {
+            let mut compiler = Compiler::new(columns, &self.1, self.2);
+            compiler.calls = Some(&mut *calls);
+            let value = compiler.compile(written)?;
+            if value.of == Type::Null {
+                return refuse(written.at, "NULL alone has no type; write CAST(NULL AS STRING)");
+            }
+            let is_taken = |name: &str| {
+                columns.iter().any(|column| column.name == name) || selected.iter().any(|column| column.name == name)
+            };
+            let name = match name {
+                Some(name) if matches!(written.kind, Written::Field(..)) && is_taken(name) && !is_key(&value) => {
+                    let next = (1..).map(|at| format!("{name}_{at}")).find(|name| !is_taken(name));
+                    next.unwrap_or_default()
+                }
+                Some(name) => name.clone(),
+                None => loop {
+                    let name = format!("KSQL_COL_{next}");
+                    next += 1;
+                    if !columns.iter().any(|column| column.name == name) {
+                        break name;
+                    }
+                },
+            };
+            if keeps && PSEUDO.contains(&name.as_str()) && !is_key(&value) {
+                return refuse(
+                    written.at,
+                    format!("each row has a {name} of its own; give this one a name: {name} AS t"),
+                );
+            }
+            if selected.iter().any(|known| known.name == name) {
+                return refuse(*at, format!("two columns are called {name}; give one another name: .. AS {name}_2"));
+            }
+            selected.push(Selected { at: *at, name, value });
+        }
+        Ok(selected)
+    }
+}
+
+/// Finds functions that make rows, whose items stand after the row's own columns.
+struct RowMakers {
+    width: usize,
+    found: Vec<(usize, Expr)>,
+}
+
+impl Calls for RowMakers {
+    fn take(&mut self, compiler: &mut Compiler<'_>, written: &Expression) -> Result<Option<Expr>> {
+        let Written::Call { name, .. } = &written.kind else { return Ok(None) };
+        if !crate::functions::find(name).is_some_and(|function| function.makes_rows) {
+            return Ok(None);
+        }
+        compiler.makes_rows = true;
+        let rows = compiler.compile(written);
+        compiler.makes_rows = false;
+        let rows = rows?;
+        self.found.push((written.at, rows.clone()));
+        Ok(Some(Expr::column(self.width + self.found.len() - 1, rows.of)))
+    }
+}
+
+impl Plan {
+    /// For each column of the key the selected column that shows it.
+    pub(crate) fn selected_keys(&self, at: usize) -> Result<Vec<usize>> {
+        let mut found = Vec::new();
+        for places in &self.keys {
+            let shows = |place: &Expr| {
+                let mut columns = self.columns.iter().enumerate().filter(|(_, column)| column.value == *place);
+                columns.next().map(|(first, _)| (first, columns.next()))
+            };
+            match places.iter().find_map(shows) {
+                Some((one, None)) => found.push(one),
+                Some((one, Some((_, other)))) => {
+                    let (one, name) = (&self.columns[one].name, &other.name);
+                    return refuse(other.at, format!("{name} is the key {one} again; write AS_VALUE({one}) AS {name}"));
+                }
+                None if places.is_empty() => {
+                    return refuse(at, "the key has to be selected, too: add it to the query in brackets, and here");
+                }
+                None => {
+                    let name = |place: &Expr| self.name_of(place);
+                    let names: Vec<String> = places.iter().map(name).collect();
+                    return refuse(at, format!("the key has to be selected, too: add {}", names.join(" or ")));
+                }
+            }
+        }
+        Ok(found)
+    }
+
+    fn name_of(&self, place: &Expr) -> String {
+        let place = match (&self.group, &place.kind) {
+            (Some(group), Kind::Column(at)) => group.by.get(*at).unwrap_or(place),
+            _ => place,
+        };
+        match place.kind {
+            Kind::Column(at) => match &self.relation.columns[at] {
+                Column { table, name, .. } if !table.is_empty() && self.keys.iter().any(|places| places.len() > 1) => {
+                    format!("{table}.{name}")
+                }
+                column => column.name.clone(),
+            },
+            _ if self.group.is_some() => "what stands after GROUP BY".to_owned(),
+            _ => "what stands after PARTITION BY".to_owned(),
+        }
+    }
+
+    /// Tells the sources which columns are used: those of `evaluated` and of all steps before.
+    pub(crate) fn use_columns(&mut self, evaluated: Vec<Expr>) {
+        let width = self.relation.columns.len();
+        let mut used = vec![false; width];
+        let mut note = |one: &Expr| {
+            one.each_column(&mut |at| {
+                if at < width {
+                    used[at] = true;
+                }
+            });
+        };
+        self.filter.iter().chain(&self.rows).chain(self.partition.iter().flatten()).for_each(&mut note);
+        match &self.group {
+            Some(group) if group.is_keyed => group.calls.iter().flat_map(|call| &call.arguments).for_each(&mut note),
+            Some(group) => {
+                group.by.iter().chain(group.calls.iter().flat_map(|call| &call.arguments)).for_each(&mut note);
+            }
+            None => evaluated.iter().for_each(&mut note),
+        }
+        self.relation.use_columns(&used);
+        self.evaluated = evaluated;
+    }
+}
+
+/// The format of a new key where the source has none.
+pub(crate) fn key_format(from: Format, otherwise: Format) -> Format {
+    if from == Format::None { otherwise } else { from }
+}
+
+/// A row in which nothing is set.
+pub(crate) fn empty_row(width: usize) -> Vec<Value> {
+    vec![Value::Null; width]
+}

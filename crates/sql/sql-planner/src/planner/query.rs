@@ -1,0 +1,497 @@
+//! Queries that can run: those that write a topic, and those that somebody waits for.
+
+use crate::ast::{Kind as Written, Select};
+use crate::planner::build::{Bounded, End, Key, build, with_window};
+use crate::planner::catalog::{Catalog};
+use crate::error::Refused;
+use crate::expr::Expr;
+use crate::formats::Layout;
+use crate::planner::plan::{Plan, empty_row};
+use crate::planner::reader::{Keys, time_of, without_window};
+use crate::source::{Source, TimeColumn, Windowing};
+use crate::types::Type;
+use crate::value::{Row, Value};
+use std::cmp::Ordering;
+use std::collections::{BTreeMap, BTreeSet};
+use std::sync::Arc;
+use std::sync::atomic::Ordering::Relaxed;
+use streams_dsl::{Datum, Headers, Invalid, KStream, Processor, ProcessorContext, Record, StreamsBuilder, Topology};
+use types::Timestamp;
+
+type Fault = streams_dsl::Fault;
+
+/// A query whose results are written to a topic, for as long as it runs.
+#[derive(Debug)]
+pub struct Persistent {
+    /// Tells it from other queries, also after a restart: the name of its stream or table, and a hash of its statement
+    /// and of the types that it reads. State of another statement would mean nothing to it.
+    pub id: String,
+    /// How its statement writes: `CSAS` makes a stream, `CTAS` a table, and `INSERTQUERY` adds to a stream.
+    pub kind: &'static str,
+    pub(crate) plan: Plan,
+    /// The stream or table that it writes.
+    pub into: Arc<Source>,
+    pub(crate) writer: Writer,
+}
+
+impl Persistent {
+    pub(crate) fn new(
+        (kind, statement): (&'static str, &str),
+        plan: Plan,
+        into: Arc<Source>,
+        writer: Writer,
+    ) -> Persistent {
+        // FNV-1a: a hash that no update of a library changes.
+        let bytes = [statement.as_bytes(), plan.relation.schema().as_bytes()].concat();
+        let hash = bytes
+            .iter()
+            .fold(0xcbf2_9ce4_8422_2325_u64, |hash, byte| (hash ^ u64::from(*byte)).wrapping_mul(0x0100_0000_01b3));
+        Persistent { id: format!("{}-{hash:016x}", into.name), kind, plan, into, writer }
+    }
+
+    /// The topics that it reads.
+    #[must_use]
+    pub fn topics(&self) -> Vec<String> {
+        self.plan.relation.topics()
+    }
+
+    /// The streams and tables that it reads.
+    #[must_use]
+    pub fn sources(&self) -> Vec<Arc<Source>> {
+        self.plan.relation.sources()
+    }
+
+    /// How it keeps its state: its steps with the names of stores and topics, and what the rows of stores hold. A
+    /// version of the engine that gives another text would not find the state again.
+    ///
+    /// # Errors
+    /// When the streams library refuses it.
+    pub fn layout(&self) -> Result<String, Invalid> {
+        let mut text = self.topology("query")?.to_string();
+        self.plan.describe_state(&mut text);
+        Ok(text)
+    }
+
+    /// Whether it can go on where another query has stopped, with its offsets and its state: both read the same topics,
+    /// and what their stores hold means the same.
+    #[must_use]
+    pub fn goes_on_from(&self, other: &Persistent) -> bool {
+        let has_state = |query: &Persistent| {
+            let topology = query.topology("query");
+            topology.map_or(true, |topology| topology.subtopologies().iter().any(|part| !part.stores.is_empty()))
+        };
+        self.topics() == other.topics()
+            && self.into.topic == other.into.topic
+            && (!has_state(self) && !has_state(other) || self.plan.meaning() == other.plan.meaning())
+    }
+
+    /// Defines the query's topology.
+    pub fn define(&self, builder: &StreamsBuilder) {
+        build(builder, &self.plan, ToTopic { writer: self.writer.clone(), topic: self.into.topic.clone() });
+    }
+
+    /// The query as a topology.
+    ///
+    /// # Errors
+    /// When the streams library refuses it.
+    pub fn topology(&self, application_id: &str) -> Result<Arc<Topology>, Invalid> {
+        Topology::build(application_id, |builder| self.define(builder))
+    }
+}
+
+/// How the key of a result is made.
+#[derive(Clone, Debug)]
+pub(crate) enum KeyOut {
+    /// There is none.
+    None,
+    /// As it came.
+    Same,
+    /// Read in one format and written in another.
+    Written(Layout, Layout),
+    /// Of these expressions.
+    Of(Layout, Vec<Expr>),
+}
+
+/// Writes rows as records.
+#[derive(Clone, Debug)]
+pub(crate) struct Writer {
+    pub(crate) key: KeyOut,
+    pub(crate) values: Vec<Expr>,
+    pub(crate) value: Layout,
+    pub(crate) time: Option<(Expr, TimeColumn)>,
+    pub(crate) keys: Keys,
+    pub(crate) window: Option<Windowing>,
+}
+
+impl Writer {
+    fn key(&self, key: &Key, window: Option<(Timestamp, Timestamp)>) -> Result<Option<Key>, Fault> {
+        let written = match &self.key {
+            KeyOut::Written(from, to) => {
+                let Some((bare, _)) = without_window(key, self.window.filter(|_| window.is_none())) else {
+                    return Ok(None);
+                };
+                let mut parts = vec![Value::Null; from.columns.len()];
+                if from.decode(bare, |_| true, |at, value| parts[at] = value).is_none() {
+                    return Ok(None);
+                }
+                let Some(mut written) = to.write(&parts).map_err(Fault::Result)? else { return Ok(None) };
+                written.extend_from_slice(&key[bare.len()..]);
+                written
+            }
+            _ => key.clone(),
+        };
+        Ok(Some(match (self.window, window) {
+            (Some(windowing), Some(window)) => with_window(written, windowing, window),
+            _ => written,
+        }))
+    }
+}
+
+/// The last operator of a query that writes a topic.
+struct ToTopic {
+    writer: Writer,
+    topic: String,
+}
+
+impl End for ToTopic {
+    fn take<K: Bounded>(self, results: &KStream<K, Option<Row>>) {
+        let writer = Arc::new(self.writer);
+        results.process(&[], move || WriteRows { writer: writer.clone(), values: Vec::new() }).to(&self.topic);
+    }
+}
+
+struct WriteRows {
+    writer: Arc<Writer>,
+    /// The columns of the last row, so that each need not have room of its own.
+    values: Vec<Value>,
+}
+
+impl<K: Bounded> Processor<K, Option<Row>> for WriteRows {
+    type Key = Option<Vec<u8>>;
+    type Value = Option<Vec<u8>>;
+
+    fn process(
+        &mut self,
+        context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
+        record: Record<'_, K, Option<Row>>,
+    ) -> Result<(), Fault> {
+        let writer = &*self.writer;
+        let made = match &writer.key {
+            KeyOut::None => None,
+            KeyOut::Same if writer.window.is_none() => None,
+            KeyOut::Of(layout, by) => {
+                let of_key = || record.key.and_then(|key| writer.keys.row(key.key()));
+                let row = record.value.as_ref().map(|row| row.0.clone()).or_else(of_key);
+                let row = row.unwrap_or_else(|| empty_row(writer.keys.width));
+                let parts: Vec<Value> = by.iter().map(|one| one.value(&row)).collect();
+                if parts.len() == 1 && parts[0].is_null() {
+                    None
+                } else {
+                    layout.write(&parts).map_err(Fault::Result)?
+                }
+            }
+            _ => match record.key {
+                Some(key) => writer.key(key.key(), key.window())?,
+                None => None,
+            },
+        };
+        let mut timestamp = record.timestamp;
+        let value = match record.value {
+            Some(Row(row)) => {
+                if let Some((column, how)) = &writer.time {
+                    // A record whose time cannot be read has no place in the topic.
+                    let Some(time) = time_of(&column.value(row), how).filter(|time| *time >= 0) else { return Ok(()) };
+                    timestamp = Timestamp(time);
+                }
+                self.values.clear();
+                self.values.extend(writer.values.iter().map(|one| one.value(row)));
+                writer.value.write(&self.values).map_err(Fault::Result)?
+            }
+            None => None,
+        };
+        // Most keys stay as they are.
+        let same = record.key.filter(|_| matches!(writer.key, KeyOut::Same) && writer.window.is_none());
+        context.forward_by(same.map(Bounded::key).or(made.as_ref()), &value, timestamp, record.headers)
+    }
+}
+
+/// A query that somebody waits for.
+#[derive(Debug)]
+pub struct Answer {
+    pub(crate) plan: Plan,
+    /// Goes on after the end of what is there.
+    pub follows: bool,
+    /// The columns' names and types.
+    pub columns: Vec<(String, Type)>,
+    /// How many of the columns are a table's key; 0 for streams.
+    pub keys: Vec<bool>,
+    /// Set where other queries have to be answered before.
+    pub(crate) open: Option<Box<Open>>,
+}
+
+/// A query with others in it that stand for values.
+#[derive(Debug)]
+pub(crate) struct Open {
+    pub(crate) select: Select,
+    pub(crate) catalog: Catalog,
+    /// The other queries, in the order in which they stand in the statement.
+    pub(crate) inner: Vec<Arc<Answer>>,
+}
+
+/// A result, or that there is none any more.
+#[derive(Clone, Debug)]
+pub struct Found {
+    /// Tells rows of a table apart.
+    pub key: Option<Vec<u8>>,
+    /// The columns, and then what they are ordered by.
+    pub row: Option<Row>,
+    /// The time.
+    pub timestamp: Timestamp,
+}
+
+impl Answer {
+    /// The topic of answers, which never leaves the process.
+    pub const TOPIC: &str = "answers";
+
+    /// The topics that it reads, also by the queries in it.
+    #[must_use]
+    pub fn topics(&self) -> Vec<String> {
+        let inner = self.inner().iter().flat_map(|inner| inner.topics());
+        let mut topics: Vec<String> = self.plan.relation.topics().into_iter().chain(inner).collect();
+        let mut seen = BTreeSet::new();
+        topics.retain(|topic| seen.insert(topic.clone()));
+        topics
+    }
+
+    /// Whether a topic is only looked up, as the table of a join or by a subquery. It has to be read from its beginning
+    /// even by a query that begins with what is new.
+    #[must_use]
+    pub fn only_looks_up(&self, topic: &str) -> bool {
+        !self.plan.relation.is_driven_by(topic)
+    }
+
+    /// The queries that stand for values in it. They are to be answered first, and then it goes on as
+    /// [`Answer::knowing`] what they gave.
+    #[must_use]
+    pub fn inner(&self) -> &[Arc<Answer>] {
+        self.open.as_ref().map_or(&[], |open| &open.inner)
+    }
+
+    /// The same query with the rows of each of [`Answer::inner`].
+    ///
+    /// # Errors
+    /// When one gave several rows where one value has to stand.
+    pub fn knowing(&self, rows: Vec<Vec<Vec<Value>>>) -> Result<Answer, Refused> {
+        let open = self.open.as_ref().expect("the caller has answered the queries in it");
+        let mut select = open.select.clone();
+        let mut known = open.inner.iter().zip(rows);
+        select.each_query(&mut |one| {
+            if let Some((inner, rows)) = known.next() {
+                let values = rows.into_iter().filter_map(|row| row.into_iter().next()).collect();
+                one.kind = Written::Known(values, inner.columns[0].1.clone());
+            }
+        });
+        let mut answer = open.catalog.closed(&select)?;
+        answer.plan.left_out = Arc::clone(&self.plan.left_out);
+        Ok(answer)
+    }
+
+    /// If rows change, so that only the last one of each key counts in the end.
+    #[must_use]
+    pub fn is_table(&self) -> bool {
+        self.plan.is_table()
+    }
+
+    /// How many records were left out so far, since they are not in the format of their topic.
+    #[must_use]
+    pub fn left_out(&self) -> u64 {
+        self.plan.left_out.load(Relaxed)
+    }
+
+    /// If results can be shown as they come, and are not changed or put in order later.
+    #[must_use]
+    pub fn is_immediate(&self) -> bool {
+        self.follows || !self.is_table() && self.plan.order.is_empty()
+    }
+
+    /// How many rows are wanted.
+    #[must_use]
+    pub fn limit(&self) -> Option<usize> {
+        self.plan.limit
+    }
+
+    /// The query as a topology, whose results [`Answer::read`] reads.
+    ///
+    /// # Errors
+    /// When the streams library refuses it.
+    pub fn topology(&self) -> Result<Arc<Topology>, Invalid> {
+        Topology::build("answer", |builder| {
+            let columns = self.plan.evaluated.clone();
+            let keys = self.deleted();
+            build(
+                builder,
+                &self.plan,
+                ToAnswers {
+                    columns,
+                    keys,
+                    window: self.plan.windowing(),
+                    follows: self.follows,
+                    is_table: self.is_table(),
+                },
+            );
+        })
+    }
+
+    /// The part of a row that is left when it is deleted.
+    fn deleted(&self) -> Keys {
+        self.plan.result_keys()
+    }
+
+    /// A result that the topology wrote to a topic; `None` for other topics.
+    #[must_use]
+    pub fn read(&self, topic: &str, key: Option<&[u8]>, value: Option<&[u8]>, timestamp: Timestamp) -> Option<Found> {
+        let row = value.and_then(|value| Row::decode(value).ok());
+        (topic == Answer::TOPIC).then(|| Found { key: key.map(<[u8]>::to_vec), row, timestamp })
+    }
+
+    /// The rows that are there in the end, of all results in their order.
+    #[must_use]
+    pub fn finish(&self, results: Vec<Found>) -> Vec<Vec<Value>> {
+        let width = self.columns.len();
+        let mut rows: Vec<Vec<Value>> = Vec::new();
+        if self.is_table() {
+            let mut known: BTreeMap<Option<Vec<u8>>, Vec<Value>> = BTreeMap::new();
+            for Found { key, row, .. } in results {
+                match row {
+                    Some(Row(row)) => drop(known.insert(key, row)),
+                    None => drop(known.remove(&key)),
+                }
+            }
+            rows.extend(known.into_values());
+            if rows.is_empty() {
+                rows.extend(self.plan.of_nothing());
+            }
+        } else {
+            rows.extend(results.into_iter().filter_map(|result| result.row.map(|row| row.0)));
+        }
+        if !self.plan.order.is_empty() {
+            rows.sort_by(|a, b| {
+                let by = self.plan.order.iter().enumerate().map(|(at, (_, descends))| {
+                    let order = a[width + at].cmp(&b[width + at]);
+                    if *descends { order.reverse() } else { order }
+                });
+                by.fold(Ordering::Equal, Ordering::then)
+            });
+        }
+        rows.truncate(self.plan.limit.unwrap_or(usize::MAX));
+        rows.iter_mut().for_each(|row| row.truncate(width));
+        rows
+    }
+}
+
+struct ToAnswers {
+    columns: Vec<Expr>,
+    keys: Keys,
+    window: Option<Windowing>,
+    follows: bool,
+    is_table: bool,
+}
+
+impl End for ToAnswers {
+    fn take<K: Bounded>(self, results: &KStream<K, Option<Row>>) {
+        let end = Arc::new(self);
+        results.process(&[], move || AnswerRows(end.clone())).to(Answer::TOPIC);
+    }
+}
+
+struct AnswerRows(Arc<ToAnswers>);
+
+impl<K: Bounded> Processor<K, Option<Row>> for AnswerRows {
+    type Key = Option<Vec<u8>>;
+    type Value = Option<Row>;
+
+    fn process(
+        &mut self,
+        context: &mut ProcessorContext<'_, '_, Self::Key, Self::Value>,
+        record: Record<'_, K, Option<Row>>,
+    ) -> Result<(), Fault> {
+        let ToAnswers { columns, keys, window, follows, is_table } = &*self.0;
+        let key = record.key.map(|key| match (*window, key.window()) {
+            (Some(windowing), Some(window)) => with_window(key.key().clone(), windowing, window),
+            _ => key.key().clone(),
+        });
+        let row = |row: &[Value]| Row(columns.iter().map(|column| column.value(row)).collect());
+        let result = match record.value {
+            Some(Row(found)) => Some(row(found)),
+            // Those that follow are told that a row is gone by one that has only its key.
+            None if *follows && *is_table => key.as_ref().and_then(|key| keys.row(key)).map(|found| row(&found)),
+            None => None,
+        };
+        context.forward_at(&key, &result, record.timestamp, Headers::NONE)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::{Catalog, Outcome};
+
+    fn id(of_n: &str, query: &str) -> String {
+        let mut catalog = Catalog::new(|| 0);
+        for name in ["s", "t"] {
+            let declared = format!(
+                "CREATE STREAM {name} (n {of_n}, unused {of_n}) WITH (KAFKA_TOPIC = '{name}', VALUE_FORMAT = 'JSON')"
+            );
+            catalog.execute(&declared).expect("a declaration");
+        }
+        match catalog.execute(query) {
+            Ok(Outcome::Persistent(query)) => query.id.clone(),
+            other => panic!("{query}: {other:?}"),
+        }
+    }
+
+    fn planned(query: &str) -> Outcome {
+        let mut catalog = Catalog::new(|| 0);
+        for (kind, name, key) in [("STREAM", "s", "KEY"), ("TABLE", "t", "PRIMARY KEY")] {
+            let with = format!("KAFKA_TOPIC = '{name}', VALUE_FORMAT = 'JSON'");
+            catalog.execute(&format!("CREATE {kind} {name} (k INT {key}, n INT) WITH ({with})")).expect("a source");
+        }
+        catalog.execute(query).unwrap_or_else(|why| panic!("{}", why.in_text(query)))
+    }
+
+    /// A node refuses to go on with a query whose layout has changed, so a change here strands the queries of users.
+    #[test]
+    fn subqueries_and_unions_keep_their_layouts() {
+        let layout = |query: &str| {
+            let Outcome::Persistent(planned) = planned(query) else { panic!("{query} writes a topic") };
+            format!("{query}\n{}\n", planned.layout().expect("a topology"))
+        };
+        let layouts = [
+            "CREATE STREAM o AS SELECT * FROM s WHERE n IN (SELECT n FROM t)",
+            "CREATE TABLE o AS SELECT * FROM t WHERE n > (SELECT MAX(n) FROM s)",
+            "CREATE STREAM o AS SELECT DISTINCT n FROM s",
+            "CREATE TABLE o AS SELECT n FROM t UNION ALL SELECT k FROM t",
+        ];
+        let found = layouts.map(layout).concat();
+        let is_same = found.trim_end().lines().map(str::trim_end).eq(include_str!("../../testdata/layouts.txt").lines());
+        assert!(is_same, "the layouts are now:\n{found}");
+    }
+
+    /// With `auto.offset.reset = 'latest'` the table was read from its end too, and the join found no rows.
+    #[test]
+    fn tables_of_joins_and_subqueries_are_only_looked_up() {
+        for rest in ["JOIN t ON s.k = t.k", "WHERE n IN (SELECT n FROM t)"] {
+            let Outcome::Answer(answer) = planned(&format!("SELECT s.n FROM s {rest} EMIT CHANGES")) else {
+                panic!("{rest} is answered")
+            };
+            assert_eq!((answer.only_looks_up("s"), answer.only_looks_up("t")), (false, true), "{rest}");
+        }
+    }
+
+    #[test]
+    fn only_the_same_query_has_the_same_id() {
+        let first = id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 1;");
+        assert_eq!(first, id("INT", "insert into t -- again\n select * from s where n > 1"));
+        assert_ne!(first, id("INT", "INSERT INTO t SELECT * FROM s WHERE n > 2"));
+        assert_ne!(first, id("BIGINT", "INSERT INTO t SELECT * FROM s WHERE n > 1"));
+    }
+}

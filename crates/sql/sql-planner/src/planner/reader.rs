@@ -1,0 +1,203 @@
+//! Records of topics as rows.
+
+use crate::planner::build::{Key};
+use crate::expr::Expr;
+use crate::formats::{Format, Layout};
+use crate::planner::local::{OFFSET_BITS};
+use crate::planner::plan::{empty_row};
+use crate::planner::relation::{Relation};
+use crate::source::{PSEUDO, Source, TimeColumn, Windowing};
+use crate::types::Type;
+use crate::value::{Row, Value};
+use jiff::tz::TimeZone;
+use std::sync::Arc;
+use streams_dsl::Raw;
+use types::Timestamp;
+
+/// A key without its window, and that.
+type Bare<'k> = (&'k [u8], Option<(i64, i64)>);
+
+/// Splits the window from a key's bytes.
+pub(crate) fn without_window(key: &[u8], windowing: Option<Windowing>) -> Option<Bare<'_>> {
+    let time = |bytes: &[u8]| Some(i64::from_be_bytes(bytes.try_into().ok()?));
+    Some(match windowing {
+        None => (key, None),
+        Some(Windowing::Time(size)) => {
+            let (key, start) = key.split_at_checked(key.len().checked_sub(8)?)?;
+            let start = time(start)?;
+            (key, Some((start, start.saturating_add(i64::try_from(size.as_millis()).unwrap_or(i64::MAX)))))
+        }
+        Some(Windowing::Session) => {
+            let (key, times) = key.split_at_checked(key.len().checked_sub(16)?)?;
+            (key, Some((time(&times[8..])?, time(&times[..8])?)))
+        }
+    })
+}
+
+/// Reads the records of one source.
+pub(crate) struct Reader {
+    source: Arc<Source>,
+    /// Which places of the row are wanted.
+    used: Vec<bool>,
+    /// For each column of the value its place in the row.
+    values: Vec<usize>,
+    uses_key: bool,
+    uses_value: bool,
+    /// Whether anybody looks at the rows; else they are only counted, and have no columns.
+    uses_row: bool,
+    /// The place of the column that holds the time.
+    time: Option<usize>,
+    /// Equal keys may come as different bytes, and are written anew.
+    rewrites_key: bool,
+    own_key: Layout,
+}
+
+impl Reader {
+    pub(crate) fn new(source: Arc<Source>, mut used: Vec<bool>) -> Reader {
+        let place = |name: &str| source.columns.iter().position(|column| column.name == name);
+        let time = source.time.as_ref().and_then(|time| place(&time.name));
+        if let Some(at) = time {
+            used[at] = true;
+        }
+        let values: Vec<usize> = source.value.columns.iter().filter_map(|(name, _)| place(name)).collect();
+        let keys = source.keys();
+        let is_nested = |of: &Type| matches!(of, Type::Struct(_) | Type::Array(_));
+        let rewrites_key = match source.key.format {
+            Format::Delimited(_) => true,
+            Format::Json => source.is_table || keys != 1 || source.key.columns.iter().any(|(_, of)| is_nested(of)),
+            Format::WithSchema(_) => true,
+            Format::Kafka | Format::None => false,
+        };
+        Reader {
+            uses_key: used[..keys].contains(&true) || rewrites_key,
+            uses_value: values.iter().any(|at| used[*at]),
+            uses_row: used.contains(&true) || rewrites_key,
+            rewrites_key,
+            own_key: source.key.own(),
+            used,
+            values,
+            time,
+            source,
+        }
+    }
+
+    /// Fetches the schemas that a record names, so that a registry that fails is not taken for a bad record.
+    pub(crate) fn fetch_schemas(&self, raw: &Raw<'_>) -> Result<(), String> {
+        self.source.key.fetch_schema(raw.key.filter(|_| self.source.keys() > 0))?;
+        self.source.value.fetch_schema(raw.value.filter(|_| self.uses_value))
+    }
+
+    /// The key's bytes, the row and the time. Records that are not in the source's format are left out.
+    pub(crate) fn read(&self, raw: &Raw<'_>) -> Option<(Option<Key>, Option<Row>, Timestamp)> {
+        let source = &*self.source;
+        let mut row = if self.uses_row { empty_row(self.used.len()) } else { Vec::new() };
+        let mut key = raw.key.filter(|_| source.keys() > 0).map(<[u8]>::to_vec);
+        let mut window = None;
+        if let Some(bytes) = raw.key.filter(|_| source.keys() > 0) {
+            let (bare, found) = without_window(bytes, source.window)?;
+            window = found;
+            if self.uses_key {
+                source.key.decode(bare, |at| self.rewrites_key || self.used[at], |at, value| row[at] = value)?;
+            }
+            if self.rewrites_key {
+                let mut written = self.own_key.encode(&row[..source.keys()]);
+                if let (Some(written), Some(_)) = (&mut written, found) {
+                    written.extend_from_slice(&bytes[bare.len()..]);
+                }
+                key = written;
+            }
+        }
+        if self.uses_value
+            && let Some(value) = raw.value
+        {
+            let wants = |at: usize| self.used[self.values[at]];
+            source.value.decode(value, wants, |at, value| row[self.values[at]] = value)?;
+        }
+        self.headers(raw, &mut row);
+        let timestamp = match (self.time, raw.value.is_some() || self.time.is_some_and(|at| at < source.keys())) {
+            (Some(at), true) => Timestamp(time_of(&row[at], source.time.as_ref()?).filter(|time| *time >= 0)?),
+            _ => raw.timestamp,
+        };
+        if raw.value.is_none() || !self.uses_row {
+            return Some((key, raw.value.map(|_| Row(row)), timestamp));
+        }
+        let pseudo = source.columns.len();
+        row[pseudo] = Value::BigInt(timestamp.0);
+        // Above the offset stands the partition where one task has them all.
+        row[pseudo + 1] = Value::Int(raw.partition.0 + (raw.offset.0 >> OFFSET_BITS) as i32);
+        row[pseudo + 2] = Value::BigInt(raw.offset.0 & ((1 << OFFSET_BITS) - 1));
+        if let Some((start, end)) = window {
+            (row[pseudo + 3], row[pseudo + 4]) = (Value::BigInt(start), Value::BigInt(end));
+        }
+        Some((key, Some(Row(row)), timestamp))
+    }
+
+    fn headers(&self, raw: &Raw<'_>, row: &mut [Value]) {
+        use crate::ast::Role;
+        for (at, column) in self.source.columns.iter().enumerate().filter(|(at, _)| self.used[*at]) {
+            let bytes = |value: &Option<Vec<u8>>| {
+                value.as_ref().map_or(Value::Null, |value| Value::Bytes(value.as_slice().into()))
+            };
+            let headers = &raw.headers.0;
+            match &column.role {
+                Role::Headers => {
+                    let pair = |(name, value): &(String, Option<Vec<u8>>)| {
+                        Value::Struct(vec![name.as_str().into(), bytes(value)].into())
+                    };
+                    row[at] = headers.iter().map(pair).collect::<Vec<_>>().into();
+                }
+                // Of several headers with one name the last counts.
+                Role::Header(name) => {
+                    row[at] =
+                        headers.iter().rfind(|(known, _)| known == name).map_or(Value::Null, |(_, value)| bytes(value));
+                }
+                _ => {}
+            }
+        }
+    }
+}
+
+/// The time that a column holds.
+pub(crate) fn time_of(value: &Value, column: &TimeColumn) -> Option<i64> {
+    match (value, &column.pattern) {
+        (Value::Text(text), Some(pattern)) => pattern.read(text, &TimeZone::UTC),
+        (value, _) => value.as_i64(),
+    }
+}
+
+/// Rows that have nothing but what stands in their key.
+#[derive(Clone, Debug)]
+pub(crate) struct Keys {
+    pub(crate) key: Layout,
+    pub(crate) window: Option<Windowing>,
+    pub(crate) places: Vec<Vec<usize>>,
+    /// Where the row has the start and the end of its window.
+    pub(crate) bounds: Option<usize>,
+    pub(crate) width: usize,
+}
+
+impl Keys {
+    pub(crate) fn new(relation: &Relation) -> Keys {
+        Keys {
+            key: relation.key.clone(),
+            window: relation.window,
+            places: relation.keys.iter().map(|equal| equal.iter().filter_map(Expr::as_column).collect()).collect(),
+            bounds: relation.columns.iter().position(|column| column.name == PSEUDO[3]),
+            width: relation.columns.len(),
+        }
+    }
+
+    pub(crate) fn row(&self, key: &Key) -> Option<Vec<Value>> {
+        let mut row = empty_row(self.width);
+        let (bare, window) = without_window(key, self.window)?;
+        if let (Some(at), Some((start, end))) = (self.bounds, window) {
+            (row[at], row[at + 1]) = (Value::BigInt(start), Value::BigInt(end));
+        }
+        self.key.decode(
+            bare,
+            |_| true,
+            |at, value| self.places[at].iter().for_each(|place| row[*place] = value.clone()),
+        )?;
+        Some(row)
+    }
+}

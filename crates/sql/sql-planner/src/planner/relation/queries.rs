@@ -1,0 +1,117 @@
+//! The rows of queries in brackets, of one or of several beside each other.
+
+use super::{Node, Relation, Sources};
+use crate::ast::{From, Select};
+use crate::names::{Name};
+use crate::cast::is_implicit;
+use crate::compile::{Column, Part};
+use crate::error::{Result, refuse};
+use crate::expr::{Expr, Kind};
+use crate::formats::{Format, Layout};
+use crate::planner::plan::{Plan, Selected, plan};
+use crate::types::Type;
+
+impl Relation {
+    /// `keeps` is true where the results are written to a topic.
+    pub(super) fn of_queries(sources: &dyn Sources, from: &From, keeps: bool) -> Result<Relation> {
+        let mut plans: Vec<Plan> = Vec::new();
+        for select in &from.queries {
+            check(select)?;
+            let mut plan = plan(sources, select, false)?;
+            if let Some(first) = plans.first() {
+                plan.columns = alike(select.at, &first.columns, &plan.columns)?;
+            }
+            plan.use_columns(plan.columns.iter().map(|column| column.value.clone()).collect());
+            plans.push(plan);
+        }
+        let first = &plans[0];
+        let shows = |equal: &Vec<Expr>| {
+            let places = first.columns.iter().enumerate().filter(|(_, column)| equal.contains(&column.value));
+            places.map(|(at, column)| Expr::column(at, column.value.of.clone())).collect::<Vec<Expr>>()
+        };
+        let (mut keys, mut key, mut window): (Vec<Vec<Expr>>, Layout, _) =
+            (first.keys.iter().map(shows).collect(), first.result_key().clone(), first.windowing());
+        if plans.len() > 1 {
+            // Their keys may mean different things.
+            keys.clear();
+            key.columns.clear();
+            window = None;
+        }
+        let is_key = |at: usize| keys.iter().flatten().any(|one| one.as_column() == Some(at));
+        let column = |(at, column): (usize, &Selected)| Column {
+            table: from.name.text.clone(),
+            name: column.name.clone(),
+            of: column.value.of.clone(),
+            part: if is_key(at) { Part::Key } else { Part::Value },
+        };
+        let columns = first.columns.iter().enumerate().map(column).collect();
+        let (is_table, source) = (plans.iter().any(Plan::is_table), first.relation.first.clone());
+        let is_keyed_union = keeps && plans.len() > 1 && plans.iter().all(Plan::is_table);
+        let node = if is_keyed_union { Node::KeyedUnion(plans) } else { Node::Queries(plans) };
+        let relation = Relation { columns, is_table, key, window, keys, first: source, node };
+        Ok(if is_keyed_union { relation.with_own_key() } else { relation })
+    }
+
+    /// Each row of a query once, for as long as it runs. Events have no key then, as after `UNION ALL`.
+    pub(crate) fn distinct(sources: &dyn Sources, select: Select) -> Result<Relation> {
+        let from = From::queries(Name { text: "QUERY".to_owned(), at: select.at }, vec![select]);
+        let all = Relation::of_queries(sources, &from, false)?;
+        let columns = all.columns.iter().map(|column| Column { part: Part::Value, ..column.clone() }).collect();
+        let (is_table, first, key) = (all.is_table, all.first.clone(), Layout::of_keys(Format::None, Vec::new()));
+        let node = Node::Distinct(Box::new(all));
+        let relation = Relation { columns, is_table, key, window: None, keys: Vec::new(), first, node };
+        Ok(if is_table { relation.with_own_key() } else { relation })
+    }
+
+    /// Adds the column `ROWKEY` as the key, since a table's topic needs one and no other column is unique.
+    fn with_own_key(mut self) -> Relation {
+        let names = std::iter::once("ROWKEY".to_owned()).chain((1..).map(|number| format!("ROWKEY_{number}")));
+        let mut free = names.filter(|name| self.columns.iter().all(|column| column.name != *name));
+        let name = free.next().expect("there are more names than columns");
+        self.key = Layout::of_keys(Format::Kafka, vec![(name.clone(), Type::String)]);
+        self.keys = vec![vec![Expr::column(self.columns.len(), Type::String)]];
+        self.columns.push(Column { table: String::new(), name, of: Type::String, part: Part::Key });
+        self
+    }
+
+    /// Whether events are united with the rows of a table anywhere in it. Each event then needs a key of its own, and
+    /// none can be made that stays the same after a restart.
+    pub(crate) fn unites_events_and_rows(&self) -> bool {
+        let is_mixed = |plans: &[Plan]| plans.iter().any(|plan| plan.is_table() != self.is_table);
+        matches!(&self.node, Node::Queries(plans) if is_mixed(plans))
+            || self.parts().into_iter().any(Relation::unites_events_and_rows)
+    }
+}
+
+/// Refuses what is only for the last result.
+fn check(select: &Select) -> Result<()> {
+    if let Some((by, _)) = select.order_by.first() {
+        return refuse(by.at, "only the last result has an order; write ORDER BY at the end");
+    }
+    if select.limit.is_some() || !select.partition_by.is_empty() {
+        return refuse(select.at, "LIMIT and PARTITION BY are for the last result; write them at the end");
+    }
+    if select.emit.is_some() {
+        return refuse(select.at, "EMIT is about the last result; write it at the end");
+    }
+    Ok(())
+}
+
+/// The columns of a query with the types of another one, whose rows stand beside its own.
+fn alike(at: usize, first: &[Selected], other: &[Selected]) -> Result<Vec<Selected>> {
+    if first.len() != other.len() {
+        return refuse(at, format!("this has {} columns, and the query before {}", other.len(), first.len()));
+    }
+    let to = |(first, other): (&Selected, &Selected)| {
+        let of = &first.value.of;
+        if !is_implicit(&other.value.of, of) {
+            return refuse(other.at, format!("this is {}, and {of} in the query before; CAST it", other.value.of));
+        }
+        let value = match other.value.of == *of {
+            true => other.value.clone(),
+            false => Expr { kind: Kind::Cast(Box::new(other.value.clone())), of: of.clone() },
+        };
+        Ok(Selected { value, ..other.clone() })
+    };
+    first.iter().zip(other).map(to).collect()
+}

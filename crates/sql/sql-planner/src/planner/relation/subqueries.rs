@@ -1,0 +1,150 @@
+//! Subqueries in the expressions of a query that keeps running: `x IN (SELECT ..)`, and `(SELECT ..)` as a value.
+//!
+//! Each is kept as a table, and the outer rows get one more column with what they find in it. An event sees the table
+//! as it is when the event is processed. A row of a table is evaluated again whenever its finding changes.
+//!
+//! A query that ends does not come here: its subqueries are answered first and replaced by their rows.
+
+use super::{Node, Relation, Sources};
+use crate::ast::{Expression, From, Kind as Written, Select};
+use crate::names::{Name};
+use crate::planner::build::{Key};
+use crate::compile::{Column, Compiler, Part, cast_to};
+use crate::error::{Result, refuse};
+use crate::expr::Expr;
+use crate::formats::{Format, Layout};
+use crate::types::Type;
+use crate::value::Value;
+
+/// Each subquery encloses the relation of those before it, and costs a store and a repartition topic.
+const SUBQUERIES_MAX: usize = 20;
+
+#[derive(Debug)]
+pub(crate) struct Subquery {
+    pub(crate) outer: Relation,
+    /// The rows of the subquery, which have one column.
+    pub(crate) inner: Relation,
+    pub(crate) probe: Probe,
+}
+
+/// How an outer row finds its row of the subquery.
+#[derive(Debug)]
+pub(crate) enum Probe {
+    /// `IN`: the new column is true if there is a row for the value.
+    Contains {
+        /// Over the outer row.
+        value: Expr,
+        key: Layout,
+        /// Over the inner row. `None` if the subquery selects the key of a table, which is then looked up directly.
+        distinct: Option<Expr>,
+    },
+    /// A value: the new column is that of the only row, or `otherwise` while there is none.
+    Only { key: Key, otherwise: Value },
+}
+
+impl Relation {
+    /// Replaces the subqueries in these expressions by columns, which it adds to the relation.
+    pub(crate) fn with_subqueries<'e>(
+        mut self,
+        sources: &dyn Sources,
+        expressions: impl Iterator<Item = &'e mut Expression>,
+    ) -> Result<Relation> {
+        let mut count = 0;
+        for expression in expressions {
+            while let Some(found) = expression.first_subquery() {
+                count += 1;
+                if count > SUBQUERIES_MAX {
+                    let fix = "CREATE a stream or table for a part of it";
+                    return refuse(
+                        found.at,
+                        format!("a running SELECT has {SUBQUERIES_MAX} subqueries at most; {fix}"),
+                    );
+                }
+                // The column belongs to no source, so it cannot be confused with one of theirs.
+                let name = format!("subquery {count}");
+                let column = Written::Column { table: Some(String::new()), name: name.clone() };
+                let written = Expression { at: found.at, kind: std::mem::replace(&mut found.kind, column) };
+                self = self.with_subquery(sources, &written, name)?;
+            }
+        }
+        Ok(self)
+    }
+
+    fn with_subquery(self, sources: &dyn Sources, written: &Expression, name: String) -> Result<Relation> {
+        let (value, select) = written.as_subquery().expect("the caller has found a subquery");
+        let inner = inner(sources, written.at, select)?;
+        let (probe, of) = match value {
+            Some(value) => {
+                let compiled = Compiler::new(&self.columns, sources.types(), sources.clock()).compile(value)?;
+                (contains(written.at, compiled, &inner)?, Type::Boolean)
+            }
+            None => (only(written.at, &inner)?, inner.columns[0].of.clone()),
+        };
+        let mut columns = self.columns.clone();
+        columns.push(Column { table: String::new(), name, of, part: Part::Pseudo });
+        let (key, keys, first) = (self.key.clone(), self.keys.clone(), self.first.clone());
+        let (is_table, window) = (self.is_table, self.window);
+        let node = Node::Subquery(Box::new(Subquery { outer: self, inner, probe }));
+        Ok(Relation { node, columns, is_table, key, window, keys, first })
+    }
+}
+
+impl Subquery {
+    /// `wanted` covers the outer columns and the new one.
+    pub(super) fn use_columns(&mut self, wanted: &[bool]) {
+        let mut wanted = wanted[..self.outer.columns.len()].to_vec();
+        if let Probe::Contains { value, .. } = &self.probe {
+            value.each_column(&mut |at| wanted[at] = true);
+        }
+        self.outer.use_columns(&wanted);
+    }
+
+    pub(super) fn describe_state(&self, text: &mut String) {
+        self.inner.describe_state(text);
+        self.outer.describe_state(text);
+        text.push_str(&match &self.probe {
+            Probe::Contains { value, key, .. } => format!("subquery: set of {} in {}\n", value.of, key.format.name()),
+            Probe::Only { .. } => format!("subquery: one {}\n", self.inner.columns[0].of),
+        });
+    }
+}
+
+fn inner(sources: &dyn Sources, at: usize, select: &Select) -> Result<Relation> {
+    let from = From::queries(Name { text: "QUERY".to_owned(), at }, vec![select.clone()]);
+    let inner = Relation::of_queries(sources, &from, false)?;
+    match inner.columns.len() {
+        1 => Ok(inner),
+        count => refuse(at, format!("this query has {count} columns, and stands for one value")),
+    }
+}
+
+fn contains(at: usize, value: Expr, inner: &Relation) -> Result<Probe> {
+    let item = Expr::column(0, inner.columns[0].of.clone());
+    let Some(common) = value.of.common(&item.of) else {
+        return refuse(at, format!("this is {} and has to be {}; CAST it", item.of, value.of));
+    };
+    let value = cast_to(value, &common);
+    let is_key = inner.is_table && inner.window.is_none() && inner.is_keyed_by(std::slice::from_ref(&item));
+    if is_key && item.of == common {
+        return Ok(Probe::Contains { value, key: inner.key.clone(), distinct: None });
+    }
+    let key = Layout::of_keys(Format::Json, vec![("K0".to_owned(), common.clone())]);
+    Ok(Probe::Contains { value, key, distinct: Some(cast_to(item, &common)) })
+}
+
+/// A query that keeps running cannot fail when a second row comes, so the statement has to rule that out.
+fn only(at: usize, inner: &Relation) -> Result<Probe> {
+    let Node::Queries(plans) = &inner.node else { unreachable!("a subquery is read as a query in brackets") };
+    let plan = &plans[0];
+    if plan.group.as_ref().is_some_and(|group| group.by.is_empty() && group.window.is_none()) {
+        let otherwise = plan.of_nothing().and_then(|row| row.into_iter().next()).unwrap_or_default();
+        return Ok(Probe::Only { key: Key::new(), otherwise });
+    }
+    match plan.only_key() {
+        Some(key) => Ok(Probe::Only { key, otherwise: Value::Null }),
+        None => {
+            let fix = "select an aggregate without GROUP BY, or name a table's whole key after WHERE";
+            refuse(at, format!("this query may give several rows, and one value has to stand here; {fix}"))
+        }
+    }
+}
