@@ -40,6 +40,7 @@ mod rig;
 mod schema_figures;
 mod schemas;
 mod share_tools;
+mod supervision;
 pub(crate) mod table;
 mod takeover;
 mod tiers;
@@ -166,6 +167,9 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("console_pages_work_in_a_browser", console::pages_in_a_browser),
     ("a_groups_lag_is_what_can_be_read_in_each_place_that_tells_it", lags::are_true_everywhere),
     ("http_has_the_users_of_the_cluster", http::has_the_clusters_users),
+    ("services_restart_after_kill_9_and_end_with_their_node", supervision::restart_and_end),
+    ("services_over_their_memory_limit_are_restarted", supervision::memory_limit),
+    ("services_with_a_wrong_setting_stop_the_start", supervision::wrong_settings),
     ("services_authorize_the_callers_host", permissions::of_hosts),
     ("services_authorize_aliases_and_references_of_schemas", permissions::of_schemas),
     ("services_authorize_queries_as_their_author", permissions::of_queries),

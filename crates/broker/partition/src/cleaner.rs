@@ -7,9 +7,7 @@ use crate::ReplicaManager;
 use crate::flush::checkpoint;
 use crate::partition::Partition;
 use pace::Paced;
-use partition_log::{
-    CleanLimits, Cleaning, CleaningPlan, CleaningTally, Dirt, ReadError, Pace, checkpoint_name,
-};
+use partition_log::{CleanLimits, Cleaning, CleaningPlan, CleaningTally, Dirt, Pace, ReadError, checkpoint_name};
 use std::io::ErrorKind;
 use std::sync::Arc;
 use std::time::Duration;

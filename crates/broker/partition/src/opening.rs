@@ -3,12 +3,12 @@
 //! New ones are made a group at a time, on the thread that publishes the metadata. It syncs once for the whole group:
 //! no commit of another topic has to, and the file system never has much to write down at once.
 
-use crate::placement::{Missing};
 use super::Partitions;
 use super::Settings;
 use super::partition::Partition;
 use super::placement::Away;
 use super::placement::tell_away;
+use crate::placement::Missing;
 use log_dirs::{Commit, LogDirHandle};
 use metadata::PartitionRegistration;
 use partition_log::{Log, LogConfig, LogError, LogOptions, SyncTicket};

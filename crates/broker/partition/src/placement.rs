@@ -15,10 +15,10 @@
 //! There is one exception, for a disk that was replaced (R47). A replica that nobody counts on any more is made anew,
 //! and copies the records of its leader ([`Partitions::may_copy_anew`]).
 
-use crate::Settings;
 use super::Found;
 use super::Left;
 use super::Partitions;
+use crate::Settings;
 use controller::VersionedRecord;
 use log_dirs::LogDirHandle;
 use metadata::{MetadataImage, PartitionRegistration};
@@ -239,4 +239,3 @@ pub(crate) struct Missing<'i> {
     pub(crate) registration: &'i PartitionRegistration,
     pub(crate) settings: Settings,
 }
-

@@ -196,7 +196,7 @@ impl Work {
         let state = self.tiers.state_after(&newest).await.map_err(|fault| fault.to_string())?;
         let end = newest.segment.end();
         let log_start = self.tiers.log_start_before(key, end, &state.epochs);
-        partition.restore((end, log_start), &state.epochs, &state.producers).map_err(|refusal| refusal.to_string())?;
+        partition.restore(end, log_start, &state.epochs, &state.producers).map_err(|refusal| refusal.to_string())?;
         match comes_back {
             true => {
                 tracing::info!(partition = %partition.tp, %log_start, %end, "the records of the deleted topic are back")

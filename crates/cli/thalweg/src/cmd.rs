@@ -1,7 +1,7 @@
 //! One file a command.
 
-pub(crate) mod args;
 pub(crate) mod acl;
+pub(crate) mod args;
 pub(crate) mod bench;
 pub(crate) mod cluster;
 pub(crate) mod config;

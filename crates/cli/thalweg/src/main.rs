@@ -5,6 +5,8 @@ mod habits;
 mod names;
 mod position;
 
+use crate::cmd::args;
+use crate::cmd::args::Args;
 use clap::{CommandFactory, Parser};
 use std::ffi::OsString;
 use std::process::ExitCode;

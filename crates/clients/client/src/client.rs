@@ -6,8 +6,8 @@
 pub(crate) mod members;
 pub(crate) mod quiet;
 
-use crate::client::members::{Members};
-use crate::client::quiet::{QuietNodes};
+use crate::client::members::Members;
+use crate::client::quiet::QuietNodes;
 use crate::error::{Advertised, Error};
 use crate::metadata::{BrokerNode, ClusterMetadata, TopicMetadata};
 use network::{Channel, ChannelError, ChannelOptions, ResponseFrame};
@@ -461,7 +461,8 @@ impl Client {
     pub(crate) async fn ask_leader<T>(
         &self,
         what: &str,
-        (topic, partition): (&str, i32),
+        topic: &str,
+        partition: i32,
         mut ask: impl AsyncFnMut(Channel) -> Result<T, Error>,
     ) -> Result<T, Error> {
         let attempt = async || {

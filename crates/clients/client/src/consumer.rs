@@ -4,16 +4,17 @@
 //! out, so that the network works while the reader does. Records are borrowed from the response; nothing is copied but
 //! what a codec unpacks. Fetches are sessionless: right for tens of partitions, wasteful for thousands.
 
-pub(crate) mod idle_wait;
 pub(crate) mod assignor;
+pub(crate) mod idle_wait;
 pub(crate) mod membership;
 mod offsets;
 mod records;
 mod streams_membership;
 
-use crate::fetch_types::{Isolation, Key};
 use crate::client::{BACKOFF, Client, Lane, OwnLane};
+use crate::consumer::idle_wait::Wait;
 use crate::error::Error;
+use crate::fetch_types::{Isolation, Key};
 pub use assignor::{Assignment, Assignor, Subscription};
 pub use membership::{GroupMetadata, Membership, MembershipOptions};
 use network::ResponseFrame;
@@ -21,7 +22,6 @@ pub(crate) use offsets::{EARLIEST, LATEST};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic};
 use protocol::messages::fetch_response::PartitionData;
 use protocol::wire::Records;
-use crate::consumer::idle_wait::{Wait};
 pub use records::PartitionRecords;
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
@@ -539,7 +539,11 @@ fn rotate(topics: &mut [FetchTopic<'_>], turn: usize) {
     }
 }
 
-pub(crate) fn fetch_request(options: &ConsumerOptions, topics: Vec<FetchTopic<'static>>, wait: Duration) -> FetchRequest<'static> {
+pub(crate) fn fetch_request(
+    options: &ConsumerOptions,
+    topics: Vec<FetchTopic<'static>>,
+    wait: Duration,
+) -> FetchRequest<'static> {
     FetchRequest {
         max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
         min_bytes: options.min_bytes,

@@ -1,6 +1,5 @@
 //! The types that consumers and their client share.
 
-
 use std::sync::Arc;
 
 /// Which records a reader sees.
@@ -14,4 +13,3 @@ pub enum Isolation {
 }
 
 pub(crate) type Key = (Arc<str>, i32);
-

@@ -3,11 +3,11 @@
 //! Its only assignor is `range`, Java's first one. [`GroupConsumer::poll`] sends the heartbeats: without a call for a
 //! session's time the member loses its partitions, and the next call says so.
 
+use crate::admin::{Admin, CommittedOffset, Place};
+use crate::client::Client;
 use crate::consumer::assignor::Range;
 use crate::consumer::membership::{Membership, MembershipOptions};
 use crate::consumer::{Consumer, ConsumerOptions, PartitionRecords, Start};
-use crate::admin::{Admin, CommittedOffset, Place};
-use crate::client::Client;
 use crate::error::Error;
 use std::collections::BTreeMap;
 use tokio::time::{Duration, Instant};

@@ -3,13 +3,13 @@
 //! Speaks only the wire, to any Kafka cluster since 2.1: versions are negotiated for every request, leaders are found
 //! in a metadata cache, errors that Kafka calls retriable are retried until a deadline. Nothing here knows the server.
 
-mod fetch_types;
-mod group_consumer;
 mod admin;
 mod client;
 mod consumer;
 mod coordinator;
 mod error;
+mod fetch_types;
+mod group_consumer;
 mod metadata;
 mod producer;
 mod share;
@@ -27,10 +27,13 @@ pub use admin::{
     Refused, Rights, ServedApi, ShareOffset, TransactionDescription,
 };
 pub use client::{Client, ClientOptions, Lane};
-pub use consumer::{Assignment, Assignor, Consumer, ConsumerOptions, GroupMetadata, Membership, MembershipOptions, OutOfRange, PartitionRecords, Start, StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask, Subscription};
-pub use fetch_types::{Isolation};
-pub use group_consumer::{GroupConsumer, GroupOptions, Polled};
+pub use consumer::{
+    Assignment, Assignor, Consumer, ConsumerOptions, GroupMetadata, Membership, MembershipOptions, OutOfRange,
+    PartitionRecords, Start, StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask, Subscription,
+};
 pub use error::{Advertised, Error};
+pub use fetch_types::Isolation;
+pub use group_consumer::{GroupConsumer, GroupOptions, Polled};
 pub use metadata::{BrokerNode, ClusterMetadata, PartitionMetadata, TopicMetadata};
 pub use producer::{
     Acks, Delivery, Producer, ProducerOptions, RecordMetadata, ToSend, Transactional, partition_for_key,

@@ -482,12 +482,8 @@ impl ShareConsumer {
                     (session.is_silent, session.retry_at) = (false, Some(Instant::now() + BACKOFF));
                 } else if !data.acquired_records.is_empty() {
                     session.is_silent = false;
-                    let records = ShareRecords::new(
-                        &frame,
-                        (fetched.node, place, name),
-                        data,
-                        self.options.decompressed_bytes_max,
-                    );
+                    let records =
+                        ShareRecords::new(&frame, fetched.node, place, name, data, self.options.decompressed_bytes_max);
                     self.ready.push(records);
                 }
             }

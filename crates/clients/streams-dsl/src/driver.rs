@@ -4,12 +4,12 @@
 //! nothing moves any more, and commits after each.
 
 use crate::datum::{Datum, Undecodable, Value};
+use crate::fault::Fault;
 use crate::murmur3::hash128;
 use crate::partition_group::PartitionGroup;
 use crate::record::Headers;
-use crate::runtime::source::{Incoming};
+use crate::runtime::source::Incoming;
 use crate::store::{MemoryStore, StateStore};
-use crate::fault::{Fault};
 use crate::task::{GlobalStores, Task};
 use crate::topology::Topology;
 use crate::window::{Windowed, split};

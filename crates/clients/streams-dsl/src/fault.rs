@@ -1,6 +1,5 @@
 //! The errors of a task.
 
-
 use crate::datum::Undecodable;
 
 /// Why a task cannot go on with a record.
@@ -23,4 +22,3 @@ pub enum Fault {
     #[error("a result cannot be written: {0}")]
     Result(String),
 }
-

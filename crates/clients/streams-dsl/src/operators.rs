@@ -1,17 +1,16 @@
 //! The types of the DSL, which return each other, and the operators that they add to a topology.
 
 pub(crate) mod builder;
-pub(crate) mod kstream;
-pub(crate) mod ktable;
-pub(crate) mod grouped;
 pub(crate) mod cogroup;
 pub(crate) mod foreign_join;
+pub(crate) mod grouped;
+pub(crate) mod kstream;
+pub(crate) mod ktable;
 pub(crate) mod lookup;
+pub(crate) mod processor;
 pub(crate) mod raw;
 pub(crate) mod stream_join;
+pub(crate) mod suppress;
 pub(crate) mod table_join;
 pub(crate) mod table_source;
 pub(crate) mod windowed;
-pub(crate) mod processor;
-pub(crate) mod suppress;
-

@@ -3,13 +3,13 @@
 //! The changelogs are Kafka Streams', so a store of an application in Java can be restored, too. Their changes come in
 //! the order in which they were made, and one that is read twice does no harm.
 
-use crate::runtime::changelog_form::{logged};
-use crate::runtime::changelog_form::{Form, InChangelog};
 use crate::datum::Undecodable;
-use crate::runtime::graph::{StoreSpec};
+use crate::operators::suppress;
+use crate::runtime::changelog_form::logged;
+use crate::runtime::changelog_form::{Form, InChangelog};
+use crate::runtime::graph::StoreSpec;
 use crate::runtime::state::{Segments, parts, version, version_of};
 use crate::store::Rows;
-use crate::operators::{suppress};
 use crate::window::split;
 use types::Timestamp;
 
@@ -18,7 +18,9 @@ pub(crate) fn restore(
     spec: &StoreSpec,
     rows: &mut Rows,
     clocks: &mut [i64],
-    (key, value, at): (&[u8], Option<&[u8]>, Timestamp),
+    key: &[u8],
+    value: Option<&[u8]>,
+    at: Timestamp,
 ) -> Result<(), Undecodable> {
     let time = at.0.to_be_bytes();
     match spec.form {
@@ -62,4 +64,3 @@ fn put(rows: &mut Rows, key: &[u8], value: Option<&[u8]>, before: &[u8]) {
         None => rows.put(key, None),
     }
 }
-

@@ -169,7 +169,6 @@ fn overwrite(buffer: &mut [u8], start: usize, parts: Option<&[&[u8]]>) -> bool {
     true
 }
 
-
 /// A key or value in memory. Most are so short that they stand beside each other, and a search follows no pointers.
 pub type Bytes = smallvec::SmallVec<[u8; 32]>;
 

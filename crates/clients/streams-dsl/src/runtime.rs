@@ -1,9 +1,8 @@
 //! What the operators of a task run on: the graph, their context, stores and caches.
 
+pub(crate) mod cache;
 pub(crate) mod changelog_form;
 pub(crate) mod context;
-pub(crate) mod cache;
 pub(crate) mod graph;
-pub(crate) mod state;
 pub(crate) mod source;
-
+pub(crate) mod state;

@@ -4,20 +4,20 @@
 //! clock and no topic, and keeps nothing outside its stores and clocks. So an application may run many of them, commit
 //! them together, and after an abort go on from the last commit.
 
-use crate::runtime::context::{STREAM_TIME};
-use crate::fault::{Fault};
 use crate::Topology;
-use crate::runtime::cache::{Cache, tell_all};
-use crate::runtime::context::{Context, Origin, Slot};
 use crate::datum::Undecodable;
-use crate::runtime::graph::{Role, Scheduled};
+use crate::fault::Fault;
+use crate::operators::suppress;
 use crate::output::Output;
-use crate::runtime::context::{Punctuation};
-use crate::runtime::context::{PunctuationType};
 use crate::restore::restore;
+use crate::runtime::cache::{Cache, tell_all};
+use crate::runtime::context::Punctuation;
+use crate::runtime::context::PunctuationType;
+use crate::runtime::context::STREAM_TIME;
+use crate::runtime::context::{Context, Origin, Slot};
+use crate::runtime::graph::{Role, Scheduled};
 use crate::runtime::source::{Incoming, Source};
 use crate::store::{Rows, StateStore};
-use crate::operators::{suppress};
 use crate::window::TIMESTAMP_MAX;
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -307,7 +307,7 @@ impl Task {
         let (spec, rows) = stores.find(|(spec, _)| spec.changelog == changelog).expect("a changelog of this task");
         let rows = rows.as_mut().expect("a changelog of this task");
         let Some(key) = incoming.key else { return Ok(()) };
-        restore(spec, rows, &mut self.clocks, (key, incoming.value, incoming.timestamp)).map_err(Fault::Row)
+        restore(spec, rows, &mut self.clocks, key, incoming.value, incoming.timestamp).map_err(Fault::Row)
     }
 
     /// The times that the operators remember, as of the last commit. An application keeps them beside its committed

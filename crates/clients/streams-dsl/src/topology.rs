@@ -2,10 +2,10 @@
 
 use crate::PunctuationType;
 use crate::StreamsBuilder;
-use crate::operators::builder::{name_of_pattern};
 use crate::datum::Undecodable;
+use crate::operators::builder::name_of_pattern;
 use crate::runtime::graph::{Graph, Invalid, Node, Role, Scheduled, StoreKind, StoreSpec, Topic};
-use crate::runtime::source::{Extractor};
+use crate::runtime::source::Extractor;
 use regex::Regex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

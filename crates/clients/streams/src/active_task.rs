@@ -2,7 +2,7 @@
 
 use crate::dead_letters::DeadLetter;
 use crate::error::Error;
-use crate::task_id::{TaskId};
+use crate::task_id::TaskId;
 use client::{Delivery, PartitionRecords};
 use record::RecordView;
 use std::collections::BTreeMap;

@@ -1,17 +1,17 @@
 //! An application: a topology, an id, and all that has to be there before it runs.
 
 use crate::error::Error;
-use crate::worker::globals::{Globals};
-use crate::worker::handle::{Handle};
 use crate::layout::Layout;
 use crate::options::{GroupProtocol, Options, StateOn};
 use crate::patterns::Patterns;
-use crate::worker::questions::{Questions};
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
 use crate::threads::{on_own_threads, on_this_thread};
 use crate::topics;
 use crate::worker::Shared;
+use crate::worker::globals::Globals;
+use crate::worker::handle::Handle;
+use crate::worker::questions::Questions;
 use client::{Admin, Client};
 use parking_lot::Mutex;
 use std::future::Future;

@@ -7,8 +7,8 @@
 //! Kafka Streams has others. The coordinator refuses members of both in one group, since their assignors have other
 //! names.
 
-use crate::layout::{Layout};
-use crate::task_id::{TaskId};
+use crate::layout::Layout;
+use crate::task_id::TaskId;
 use client::{Assignment, Assignor, Subscription};
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,6 @@
 //! Why an application cannot start or go on, each as one sentence with the cause and the fix.
 
-use crate::task_id::{TaskId};
+use crate::task_id::TaskId;
 use streams_dsl::{Fault, Invalid};
 use types::ErrorCode;
 

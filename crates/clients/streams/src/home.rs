@@ -57,7 +57,7 @@ fn prefix(application: &str) -> String {
 #[cfg(test)]
 mod tests {
     use super::Home;
-    use crate::task_id::{TaskId};
+    use crate::task_id::TaskId;
     use streams_dsl::Changes;
     use test_util::Scratch;
     use types::{Offset, Uuid};

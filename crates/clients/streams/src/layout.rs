@@ -1,8 +1,8 @@
 //! How a topology lies on the topics of a cluster: how many partitions its own topics have, how they are configured,
 //! and which tasks follow. Pure; the numbers and configs are those of Kafka Streams.
 
-use crate::task_id::{TaskId};
 use crate::error::Error;
+use crate::task_id::TaskId;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;

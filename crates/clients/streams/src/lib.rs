@@ -10,7 +10,6 @@
 //! A running application draws no random numbers, so that a simulation follows from its seed: its `select!`s, also
 //! those in the client, are `biased`.
 
-mod task_id;
 mod active_task;
 mod app;
 mod assignor;
@@ -27,6 +26,7 @@ mod patterns;
 mod state_dir;
 mod stores;
 mod table_copy;
+mod task_id;
 mod threads;
 mod time;
 mod topics;
@@ -35,11 +35,11 @@ mod worker;
 pub use app::App;
 pub use dead_letters::Fate;
 pub use error::Error;
-pub use worker::handle::Handle;
 pub use home::Home;
 pub use json::Json;
-pub use task_id::{TaskId};
 pub use metrics::Metrics;
 pub use options::{GroupProtocol, Guarantee, Options, StateOn};
 pub use streams_dsl as dsl;
 pub use table_copy::{Copied, TableCopy};
+pub use task_id::TaskId;
+pub use worker::handle::Handle;

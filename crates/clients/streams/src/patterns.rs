@@ -4,7 +4,7 @@
 
 use crate::error::Error;
 use crate::options::Options;
-use crate::worker::{questions};
+use crate::worker::questions;
 use client::Client;
 use std::sync::Arc;
 use streams_dsl::Topology;

@@ -11,8 +11,8 @@ mod shared;
 
 use crate::assignor::Stored;
 use crate::error::Error;
-use crate::task_id::{TaskId};
 use crate::memory::Memory;
+use crate::task_id::TaskId;
 pub(crate) use disk::Files;
 use disk::{Disk, OpenStore};
 use parking_lot::Mutex;

@@ -5,7 +5,7 @@
 
 use crate::error::Error;
 use crate::home::Home;
-use crate::task_id::{TaskId};
+use crate::task_id::TaskId;
 use client::{Client, Consumer, ConsumerOptions, Isolation, OutOfRange, PartitionRecords, Start};
 use parking_lot::Mutex;
 use std::convert::Infallible;

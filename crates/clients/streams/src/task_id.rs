@@ -1,6 +1,5 @@
 //! The ID of a task.
 
-
 use std::fmt;
 
 /// A partition number of a sub-topology.
@@ -18,4 +17,3 @@ impl fmt::Display for TaskId {
         write!(f, "{}_{}", self.subtopology, self.partition)
     }
 }
-

@@ -4,13 +4,13 @@
 //! shares the tasks out anew. After an error that others have caused, it forgets what was not committed and joins
 //! again. So every path goes through [`Worker::open`], which reads from the group and the changelogs how things stand.
 
-pub(crate) mod handle;
-pub(crate) mod questions;
-pub(crate) mod globals;
 mod commit;
 mod failures;
+pub(crate) mod globals;
+pub(crate) mod handle;
 mod open;
 mod place;
+pub(crate) mod questions;
 mod restore;
 mod standbys;
 mod streams_group;
@@ -18,15 +18,15 @@ mod streams_group;
 use crate::active_task::ActiveTask;
 use crate::assignor::{TaskAssignor, Told};
 use crate::error::Error;
-use crate::worker::globals::{Globals};
-use crate::layout::{Layout};
-use crate::task_id::{TaskId};
+use crate::layout::Layout;
 use crate::metrics::Counters;
 use crate::options::Options;
-use crate::worker::questions::{Questions};
 use crate::state_dir::StateDir;
 use crate::stores::Stores;
+use crate::task_id::TaskId;
 use crate::time;
+use crate::worker::globals::Globals;
+use crate::worker::questions::Questions;
 use client::{Client, Consumer, ConsumerOptions, OutOfRange, PartitionRecords, Producer, Start};
 use failures::Failures;
 use parking_lot::Mutex;

@@ -1,9 +1,9 @@
 //! Configs of a subscription to clients' metrics (KIP-714). One row a config; facts are Kafka 4.4's.
 
-use crate::rules::{KEYS, COMPILED_BYTES_MAX, PATTERNS_MAX};
-use crate::rules::{client_patterns};
 use crate::list::words;
 use crate::row::{Honoured, Kind, Row, Update};
+use crate::rules::client_patterns;
+use crate::rules::{COMPILED_BYTES_MAX, KEYS, PATTERNS_MAX};
 use regex::{Regex, RegexBuilder};
 
 /// Every config of this scope, in order of name.

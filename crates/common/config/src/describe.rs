@@ -3,7 +3,7 @@
 use crate::listener_configs::row_behind_prefix;
 use crate::row::{Kind, Row, Update};
 use crate::synonyms::node_synonyms;
-use crate::values::{scaled};
+use crate::values::scaled;
 use crate::{client_metrics_rows, group_rows, node_row, node_rows, topic_rows};
 use std::borrow::Cow;
 use std::collections::BTreeMap;

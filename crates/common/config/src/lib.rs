@@ -25,7 +25,6 @@ mod topic;
 mod topic_config;
 mod values;
 
-pub use rules::{client_patterns};
 pub use describe::{
     ConfigEntry, ConfigSource, Overrides, Synonym, describe_broker, describe_client_metrics, describe_group,
     describe_topic,
@@ -38,6 +37,7 @@ pub use node_config::{NodeConfig, QuorumVoter, Startup, Warning, broker_rows};
 pub use properties::Properties;
 pub use providers::{ProviderError, ProviderSources, check_resolved, resolve_placeholders};
 pub use row::{Honoured, Kind, Row, Update};
+pub use rules::client_patterns;
 pub use rules::{consumer_assignor_names, duration_ms};
 pub use synonyms::{TOPIC_SYNONYMS, node_synonyms};
 pub use tiering::{Origin, Tiering, validate_tiering};

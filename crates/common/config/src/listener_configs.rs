@@ -3,11 +3,11 @@
 //!
 //! Kafka also takes others with such a prefix, shows them as in force, and never heeds them. Here they are refused.
 
-use crate::row::Kind;
 use crate::list::words;
 use crate::listeners::Listener;
 use crate::node_row;
 use crate::properties::Properties;
+use crate::row::Kind;
 use crate::row::{Honoured, Row};
 use crate::values::Values;
 use std::collections::BTreeMap;
@@ -111,7 +111,6 @@ pub(crate) fn check_protection(key: &str, row: &Row, value: &str) -> Result<(), 
     Err(format!("{key} protects the cluster, and this version does not honour it yet: it refuses to run without"))
 }
 
-
 /// Java classes by the ends of their names that do what this node does anyway.
 pub(crate) const KNOWN_CLASSES: &[(&str, &str)] = &[
     ("sasl.client.callback.handler.class", ".SaslClientCallbackHandler"),
@@ -121,4 +120,3 @@ pub(crate) const KNOWN_CLASSES: &[(&str, &str)] = &[
     ("sasl.server.callback.handler.class", ".OAuthBearerValidatorCallbackHandler"),
     ("sasl.server.callback.handler.class", ".PlainServerCallbackHandler"),
 ];
-

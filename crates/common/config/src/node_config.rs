@@ -1,8 +1,8 @@
 //! A node's configuration, typed: what `server.properties` says, checked as a whole.
 
-use crate::listener_configs::{KNOWN_CLASSES};
-use crate::listener_configs::{check_protection};
 use crate::list::{has_gap, words};
+use crate::listener_configs::KNOWN_CLASSES;
+use crate::listener_configs::check_protection;
 use crate::listener_configs::{self, ListenerConfigs, lookup_key};
 use crate::listeners::{Endpoint, Listener, SecurityProtocol, listeners, protocol_of};
 use crate::properties::Properties;

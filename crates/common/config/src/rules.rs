@@ -1,8 +1,8 @@
 //! Rules of single configs that the notation of a row cannot say. Each is Kafka's own validator of that config.
 
-use regex::RegexBuilder;
-use regex::Regex;
 use crate::list::{each_once, words};
+use regex::Regex;
+use regex::RegexBuilder;
 
 /// The assignors of consumer groups by their names, and by those of Kafka's classes.
 const CONSUMER_ASSIGNORS: &[(&str, &str)] = &[
@@ -113,7 +113,6 @@ fn take_parts(mut text: &str, units: &[char]) -> bool {
     text.is_empty()
 }
 
-
 /// The expressions of a value of `match`, each with what it is about.
 ///
 /// # Errors
@@ -133,7 +132,6 @@ pub fn client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, String
     }
     words(value).map(pattern).collect()
 }
-
 
 /// The keys that a subscription may choose clients by. Kafka also knows their ports, which tell nothing of a client.
 pub(crate) const KEYS: [&str; 5] =

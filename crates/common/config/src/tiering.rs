@@ -2,7 +2,7 @@
 //! a topic go together.
 
 use crate::synonyms::node_synonyms;
-use crate::values::{scaled};
+use crate::values::scaled;
 use crate::{Properties, topic_row, words};
 use std::collections::BTreeMap;
 use std::fmt;

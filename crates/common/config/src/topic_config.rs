@@ -1,8 +1,8 @@
 //! A topic's effective configuration, typed: its own overrides over the node's values over Kafka's defaults.
 
-use crate::values::{scaled};
 use crate::list::words;
 use crate::synonyms::node_synonyms;
+use crate::values::scaled;
 use crate::{Origin, topic_row};
 use std::collections::BTreeMap;
 

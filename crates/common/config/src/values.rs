@@ -57,4 +57,3 @@ pub(crate) fn scaled(synonym: &str, value: &str) -> String {
         Err(_) => value.trim().to_owned(),
     }
 }
-

@@ -5,7 +5,7 @@
 //! connections therefore cannot close a port, and a client over a limit gets an error instead of a timeout.
 
 use crate::memory::MemoryBudget;
-use crate::rejected::{Rejected};
+use crate::rejected::Rejected;
 use std::cell::{Cell, RefCell};
 use std::collections::HashMap;
 use std::net::IpAddr;

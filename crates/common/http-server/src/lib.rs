@@ -8,11 +8,11 @@
 //! The server is `hyper` without a framework. `axum` needs `Send` handlers, and services keep their Kafka clients on one
 //! thread. Services route with slice patterns over the decoded path, which a router such as `matchit` would duplicate.
 
-mod rejected;
 mod body;
 mod connections;
 mod listener;
 mod memory;
+mod rejected;
 mod request;
 mod response;
 mod server;
@@ -23,9 +23,9 @@ pub use body::{Body, Sender};
 pub use connections::{Busy, Connection, Limits};
 pub use listener::{ListenError, Listener, ListenerOptions};
 pub use memory::MemoryBudget;
+pub use rejected::Rejected;
 pub use request::Request;
 pub use response::{Answer, EVENTS, Response};
-pub use rejected::{Rejected};
 pub use server::{serve, serve_connection};
 pub use service::Service;
 pub use stream::Stream;

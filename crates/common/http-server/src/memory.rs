@@ -2,7 +2,7 @@
 //!
 //! One client can use at most a quarter of the budget, so that it cannot starve the others.
 
-use crate::rejected::{Rejected};
+use crate::rejected::Rejected;
 use parking_lot::Mutex;
 use std::collections::HashMap;
 use std::net::IpAddr;

@@ -1,6 +1,5 @@
 //! The error for a request over a limit.
 
-
 /// A request that exceeds a limit, or whose body could not be read.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
@@ -16,4 +15,3 @@ impl Rejected {
         Rejected { status, message: message.into() }
     }
 }
-

@@ -2,8 +2,8 @@
 
 use crate::connections::Connection;
 use crate::memory::{MemoryBudget, Owner, Reservation, parsed_size};
-use crate::rejected::{Rejected};
-use crate::response::{Response};
+use crate::rejected::Rejected;
+use crate::response::Response;
 use auth::{Credentials, Secret};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;

@@ -1,7 +1,7 @@
 //! HTTP responses.
 
-use crate::rejected::{Rejected};
 use crate::body::Body;
+use crate::rejected::Rejected;
 use hyper::header::{
     ACCESS_CONTROL_ALLOW_ORIGIN, CACHE_CONTROL, CONTENT_TYPE, HeaderName, HeaderValue, RETRY_AFTER, VARY,
     WWW_AUTHENTICATE,

@@ -7,13 +7,13 @@
 //! and not their content; only [`Channel`] reads headers. Everything runs on current-thread runtimes inside a
 //! `LocalSet`.
 
-mod outbound;
 mod config_providers;
 mod connection;
 mod http_client;
 mod listener;
 mod log_limit;
 mod options;
+mod outbound;
 mod pool;
 mod quotas;
 mod reply_memory;
@@ -23,14 +23,14 @@ mod shutdown;
 mod timers;
 mod transport;
 
-pub use outbound::channel::{
-    Channel, ChannelError, ChannelOptions, Exchange, InFlight, OnBehalfOf, ResponseBody, ResponseFrame, VersionRange,
-};
-pub use outbound::client_security::{ClientSecurity, ConfigValues, UserLogin, random_bytes, random_text};
 pub use config_providers::resolve_placeholders;
 pub use http_client::{Form, HttpClient, HttpError, fetch, fetch_from_provider};
 pub use listener::{Acceptor, ConnectionLoop, Listener, Opener};
 pub use options::ListenerOptions;
+pub use outbound::channel::{
+    Channel, ChannelError, ChannelOptions, Exchange, InFlight, OnBehalfOf, ResponseBody, ResponseFrame, VersionRange,
+};
+pub use outbound::client_security::{ClientSecurity, ConfigValues, UserLogin, random_bytes, random_text};
 pub use outbound::peers::{Address, Answered, Asked, Gone, Outbound, PeerError, Peers, SocketPeers, Watch};
 pub use quotas::{ConnectionQuotas, QuotaLimits};
 pub use reply_memory::ReplyMemory;

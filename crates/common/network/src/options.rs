@@ -4,7 +4,7 @@ use crate::quotas::ConnectionQuotas;
 use crate::reply_memory::ReplyMemory;
 use crate::request_memory::RequestMemory;
 use crate::service::{NoObserver, Observer};
-use crate::transport::tls::{TlsServer};
+use crate::transport::tls::TlsServer;
 use std::sync::Arc;
 use tokio::time::Duration;
 

@@ -3,4 +3,3 @@
 pub(crate) mod channel;
 pub(crate) mod client_security;
 pub(crate) mod peers;
-

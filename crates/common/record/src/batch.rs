@@ -2,10 +2,10 @@
 
 pub(crate) mod records;
 
+use crate::batch::records::{RecordIter, RecordView};
 use crate::compress::{Codec, CompressError, Scratch, decompress};
 use crate::crc::crc32c;
 use crate::header::{BATCH_OVERHEAD, BatchError, BatchHeader, CRC_FROM};
-use crate::batch::records::{RecordIter, RecordView};
 use std::ops::ControlFlow;
 use types::{Offset, Timestamp};
 
@@ -124,7 +124,8 @@ impl<'a> BatchView<'a> {
         visit: impl FnMut(Timestamp, Offset) -> ControlFlow<()>,
     ) -> Result<(), BatchError> {
         let codec = self.header.codec().ok_or(CompressError::UnknownCodec)?;
-        let done = crate::batch::records::visit_times(&self.header, codec, self.payload(), scratch, record_bytes_max, visit);
+        let done =
+            crate::batch::records::visit_times(&self.header, codec, self.payload(), scratch, record_bytes_max, visit);
         scratch.trim();
         done
     }

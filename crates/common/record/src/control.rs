@@ -4,8 +4,8 @@
 //! Written here, not in the protocol crate, because log formats outlive wire versions and raft reads them without
 //! knowing the wire.
 
+use crate::batch::records::RecordView;
 use crate::builder::{BatchBuilder, BatchOptions, NewRecord};
-use crate::batch::records::{RecordView};
 use types::{LeaderEpoch, NodeId, Offset, ProducerEpoch, ProducerId, Timestamp, Uuid};
 
 /// The type of a control record.

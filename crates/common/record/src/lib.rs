@@ -12,12 +12,12 @@ mod header;
 mod validate;
 mod varint;
 
+pub use batch::records::{HeaderIter, Horizon, Judge, Left, RecordIter, RecordView};
 pub use batch::{BatchView, Batches};
 pub use builder::{BatchBuilder, BatchOptions, Header, NewRecord};
 pub use compress::{Codec, CompressError, Compression, DECOMPRESSED_BATCH_BYTES_MAX, Scratch, compress, decompress};
 pub use crc::crc32c;
 pub use header::{BATCH_OVERHEAD, BatchError, BatchHeader, LOG_OVERHEAD, TimestampType};
-pub use batch::records::{HeaderIter, Horizon, Judge, Left, RecordIter, RecordView};
 pub use validate::{ProducePolicy, Rejection, StampedHeader, ValidBatch, validate};
 
 #[cfg(test)]

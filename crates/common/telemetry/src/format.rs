@@ -1,6 +1,5 @@
 //! The parts of Prometheus' text format that all metrics share.
 
-
 use std::fmt::Write;
 
 /// The type of a metric.
@@ -22,4 +21,3 @@ pub(crate) fn write_head(out: &mut String, name: &str, kind: MetricKind, help: &
     let head = writeln!(out, "# HELP {name} {help}\n# TYPE {name} {kind}");
     head.expect("writing to a string cannot fail");
 }
-

@@ -15,18 +15,26 @@ use tracing_subscriber::{Layer, Registry, fmt, reload};
 /// The crates that write log lines. The test below finds one that is missing.
 const LOGGERS: &[&str] = &[
     "thalweg",
+    "thalweg_apis",
+    "thalweg_cli_common",
     "thalweg_client",
     "thalweg_console",
+    "thalweg_coordinator_runtime",
     "thalweg_http_server",
     "thalweg_log_dirs",
     "thalweg_network",
+    "thalweg_partition",
     "thalweg_raft_runtime",
+    "thalweg_remote_log_runtime",
     "thalweg_remote_storage",
+    "thalweg_replica_fetcher",
     "thalweg_rest_proxy",
     "thalweg_schema_registry",
     "thalweg_server",
+    "thalweg_sql",
     "thalweg_sql_server",
     "thalweg_streams",
+    "thalweg_supervisor",
     "thalweg_telemetry",
 ];
 /// The name under which Kafka knows the level of all loggers that have none of their own.

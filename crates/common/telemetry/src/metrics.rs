@@ -15,7 +15,7 @@ pub use tiers::TierMetrics;
 pub use transactions::TransactionMetrics;
 
 use crate::catalog::{CATALOG, MetricRow};
-use crate::format::{write_head};
+use crate::format::write_head;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::sync::Mutex;

@@ -10,7 +10,7 @@
 mod chunk;
 mod view;
 
-use crate::trend::{Measure};
+use crate::trend::Measure;
 pub use chunk::{Chunk, Kind};
 pub use view::{Series, series};
 

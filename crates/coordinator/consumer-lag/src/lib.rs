@@ -16,7 +16,7 @@ pub mod walk;
 
 pub use count::{Count, Log, State, count};
 pub use history::{Chunk, GroupHistory, Record, Series};
-pub use trend::{Measure};
 pub use question::{Answer, Question};
+pub use trend::Measure;
 pub use trend::Trend;
 pub use walk::{Readable, Walk};

@@ -1,6 +1,5 @@
 //! Where the lag of a group is going, by its last minutes.
 
-
 /// Minutes that are looked at.
 const MINUTES: usize = 10;
 /// With fewer samples nothing is said.
@@ -136,7 +135,6 @@ fn slope(points: impl Iterator<Item = (i64, f64)>) -> Option<f64> {
     (points.len() >= SAMPLES_MIN && below > 0.0).then(|| above / below)
 }
 
-
 /// A lag at one time, in records and by the clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Measure {
@@ -149,7 +147,7 @@ pub struct Measure {
 #[cfg(test)]
 mod tests {
     use super::{Trend, duration};
-    use crate::trend::{Measure};
+    use crate::trend::Measure;
 
     /// The trend after ten minutes in which both numbers change so much each time.
     fn after(records: (i64, i64), seconds: (i64, i64)) -> String {

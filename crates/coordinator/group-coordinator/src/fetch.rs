@@ -1,8 +1,8 @@
 //! OffsetFetch, one group at a time.
 
+use crate::groups::offsets::Committed;
+use crate::groups::share::no_offsets;
 use crate::groups::{Group, Groups, Reply, RequestContext};
-use crate::groups::offsets::{Committed};
-use crate::groups::share::{no_offsets};
 use coordinator_core::Effects;
 use protocol::messages::offset_fetch_request::{OffsetFetchRequestGroup, OffsetFetchRequestTopics};
 use protocol::messages::offset_fetch_response::{

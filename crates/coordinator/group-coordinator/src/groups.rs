@@ -2,20 +2,20 @@
 
 pub mod classic;
 pub mod consumer;
-pub mod share;
-pub mod streams;
-pub mod offsets;
 pub(crate) mod counts;
+pub mod offsets;
+pub mod share;
 pub(crate) mod step;
+pub mod streams;
 
+use crate::group_id::GroupId;
 use crate::groups::classic::{ClassicGroup, Step};
 use crate::groups::consumer::{ConsumerGroup, OwnConfigs, Sessions, TopicHashes};
-use crate::group_id::GroupId;
-use crate::journal::Journal;
-use crate::groups::offsets::{Offsets};
-use crate::groups::share::{ShareGroup};
-use crate::groups::step::{KeptGroup};
+use crate::groups::offsets::Offsets;
+use crate::groups::share::ShareGroup;
+use crate::groups::step::KeptGroup;
 use crate::groups::streams::{Live, StreamsGroup};
+use crate::journal::Journal;
 use crate::{Activity, Record, Settings};
 use coordinator_core::{Effects, Machine, Now, Origin, Outcome, Ticket};
 use metadata::MetadataImage;

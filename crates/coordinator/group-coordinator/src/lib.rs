@@ -21,13 +21,13 @@ pub mod settings;
 #[cfg(test)]
 mod testing;
 
-pub use groups::{classic, consumer, share, streams, offsets};
+pub use group_id::GroupId;
 pub use groups::classic::ClassicGroup;
 pub use groups::consumer::regex::compile_names;
 pub use groups::consumer::{ConsumerGroup, Sight};
 pub use groups::counts::{Activity, Census};
-pub use group_id::GroupId;
 pub use groups::{Group, Groups, Reply, RequestContext, Timer};
+pub use groups::{classic, consumer, offsets, share, streams};
 pub use list::Filter;
 pub use reading::{ReadTopic, Reading};
 pub use record::Record;

@@ -1,10 +1,10 @@
 //! ListGroups, DescribeGroups and DeleteGroups, for the groups of one shard.
 
 use crate::groups::classic::{CONSUMER_PROTOCOL_TYPE, State};
+use crate::groups::offsets::Offsets;
 use crate::groups::{Group, Groups, Reply, RequestContext};
-use crate::groups::offsets::{Offsets};
-use crate::{ClassicGroup, refuse};
 use crate::groups::{share, streams};
+use crate::{ClassicGroup, refuse};
 use coordinator_core::Effects;
 use protocol::extension::GROUP_JOURNAL;
 use protocol::messages::delete_groups_response::DeletableGroupResult;

@@ -53,7 +53,8 @@ pub(crate) fn check_instance<'a, M>(
 pub(crate) fn check_epoch(
     kind: &str,
     said: i32,
-    (known, previous): (i32, i32),
+    known: i32,
+    previous: i32,
     has_only_its: impl FnOnce() -> bool,
 ) -> Result<(), Refusal> {
     let differs = match said {

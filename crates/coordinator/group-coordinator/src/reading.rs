@@ -1,9 +1,9 @@
 //! The topics that a group reads and how far it has come: its lag is counted from there.
 
-use crate::groups::classic::{ClassicGroup};
+use crate::groups::classic::ClassicGroup;
+use crate::groups::offsets::{Committed, TopicOffsets};
 use crate::groups::{Group, Groups};
 use crate::journal::Owners;
-use crate::groups::offsets::{Committed, TopicOffsets};
 use metadata::TopicImage;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -3,8 +3,8 @@
 //! Since KIP-890 each end raises the producer's epoch, so that no request of a transaction can be taken for one of the
 //! next. Clients that do not know that keep their epoch, unless the coordinator ends the transaction by itself.
 
-use crate::waiting::{End};
 use crate::entry::{Entry, Partitions, State};
+use crate::waiting::End;
 use crate::waiting::Request;
 use crate::{Reply, TransactionalId, Transactions};
 use coordinator_core::{Effects, Now, Outcome, Ticket, Transaction};
@@ -122,7 +122,8 @@ impl Transactions {
         now: Now,
         id: &TransactionalId,
         transaction: Transaction,
-        (told, failed): (&Partitions, &Partitions),
+        told: &Partitions,
+        failed: &Partitions,
         effects: &mut Effects<Transactions>,
     ) {
         let is_it = |entry: &&mut Entry| entry.state.is_prepared() && entry.producer == transaction;

@@ -1,7 +1,7 @@
 //! InitProducerId: who may write under a transactional id from now on (KIP-98, KIP-360).
 
-use crate::waiting::{Init};
 use crate::entry::{Entry, State, is_used_up};
+use crate::waiting::Init;
 use crate::waiting::Request;
 use crate::{Reply, TransactionalId, Transactions};
 use coordinator_core::{Effects, Now, Ticket, Transaction};

@@ -18,12 +18,12 @@ mod partitions;
 mod record;
 mod waiting;
 
-pub use waiting::{End};
 pub use entry::{Entry, Partitions, State};
-pub use waiting::{Init};
 pub use list::Filter;
-pub use waiting::{Add};
 pub use record::Record;
+pub use waiting::Add;
+pub use waiting::End;
+pub use waiting::Init;
 
 use coordinator_core::{Effects, Machine, Now, Origin, Outcome, Transaction};
 use std::collections::BTreeMap;

@@ -1,7 +1,7 @@
 //! AddPartitionsToTxn and AddOffsetsToTxn: the partitions that a transaction writes to.
 
-use crate::waiting::{Add};
 use crate::entry::{Entry, State};
+use crate::waiting::Add;
 use crate::waiting::Request;
 use crate::{Reply, TransactionalId, Transactions};
 use coordinator_core::{Effects, Now, Ticket, Transaction};

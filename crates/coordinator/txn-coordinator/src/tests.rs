@@ -146,7 +146,7 @@ impl World {
     fn on_markers_written(&mut self, markers: &Markers, told: &Partitions, failed: &Partitions) {
         let now = self.now;
         self.shard.decide(|machine, effects| {
-            machine.on_markers_written(now, &markers.id, markers.transaction, (told, failed), effects);
+            machine.on_markers_written(now, &markers.id, markers.transaction, told, failed, effects);
         });
         self.commit();
     }

@@ -1,11 +1,11 @@
 //! Requests that come while the partitions of the last transaction are being told. Kafka refuses them, and clients ask
 //! again after 20 to 100 ms; here they wait for the few ms that it takes.
 
-use coordinator_core::Outcome;
-use types::ProducerId;
-use coordinator_core::Transaction;
 use crate::{Reply, Timer, TransactionalId, Transactions};
+use coordinator_core::Outcome;
+use coordinator_core::Transaction;
 use coordinator_core::{Effects, Now, Ticket};
+use types::ProducerId;
 use types::{ErrorCode, Monotonic, Refusal};
 
 /// How long a request waits at most: a partition may have no leader for a while.
@@ -92,7 +92,6 @@ pub struct Add {
     pub client_version: i16,
 }
 
-
 /// A producer that wants to write under a transactional id.
 #[derive(Clone, Debug)]
 pub struct Init {
@@ -105,7 +104,6 @@ pub struct Init {
     /// A producer id that was never given out, for when one is needed: [`Reply::NeedsProducerId`].
     pub spare: Option<ProducerId>,
 }
-
 
 /// A producer that ends its transaction.
 #[derive(Clone, Debug)]
@@ -121,4 +119,3 @@ pub struct End {
     /// A producer id that was never given out, for when one is needed: [`Reply::NeedsProducerId`].
     pub spare: Option<ProducerId>,
 }
-

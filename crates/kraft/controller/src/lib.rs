@@ -4,7 +4,6 @@
 //! Pure: decide reads, apply is the only mutation. The shell appends a decision's records, applies them at once, and
 //! releases the reply when the quorum has committed them. It knows metadata, not logs, sockets or clocks.
 
-mod request_context;
 mod acls;
 mod brokers;
 mod client_quotas;
@@ -20,6 +19,7 @@ mod internal_topics;
 mod partition_change;
 mod placement;
 mod reassignments;
+mod request_context;
 mod requests;
 mod scram;
 mod tokens;
@@ -28,9 +28,9 @@ mod topics;
 pub use brokers::routine_heartbeat;
 pub use dead_letters::{DEAD_LETTER_TOPIC, DeadLetterAuthor};
 pub use directories::place_replicas;
-pub use request_context::{Asked};
+pub use request_context::Asked;
+pub use request_context::Spend;
 pub use requests::{ControllerRequest, FREE};
-pub use request_context::{Spend};
 pub use scram::scram_record;
 pub use tokens::TokenRules;
 

@@ -1,11 +1,10 @@
 //! The context of a request to the controller.
 
-
+use std::net::IpAddr;
+use types::Monotonic;
+use types::Offset;
 use types::Refusal;
 use types::Timestamp;
-use types::Offset;
-use types::Monotonic;
-use std::net::IpAddr;
 
 /// The facts that a decision rests on, beside the request and the metadata.
 #[derive(Clone, Copy)]
@@ -28,7 +27,5 @@ pub struct Asked<'a> {
     pub spend: Spend<'a>,
 }
 
-
 /// Pays for so many partitions that are made or deleted, or says why the asker may not have them now (KIP-599).
 pub type Spend<'a> = &'a dyn Fn(usize) -> Result<(), Refusal>;
-

@@ -1,8 +1,8 @@
 //! The requests that the controller decides: those of Kafka's own protocol, from a node's broker, from clients and from
 //! other nodes alike.
 
-use crate::request_context::{Spend};
-use crate::request_context::{Asked};
+use crate::request_context::Asked;
+use crate::request_context::Spend;
 use crate::{Controller, DeadLetterAuthor, Decision};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;

@@ -219,7 +219,7 @@ impl Controller {
             // The records of a topic that is brought back have the epochs of its first life.
             let origin = plan.configs.get(Origin::CONFIG).and_then(|text| text.parse::<Origin>().ok());
             let epoch = origin.map_or(LeaderEpoch(0), |origin| origin.leader_epoch);
-            let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition((topic_id, index), replicas, epoch);
+            let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(topic_id, index, replicas, epoch);
             records.extend(plan.assignments.iter().zip(0..).map(new));
         }
         CreatableTopicResult {
@@ -235,7 +235,8 @@ impl Controller {
 
     fn new_partition(
         &self,
-        (topic_id, index): (Uuid, i32),
+        topic_id: Uuid,
+        index: i32,
         replicas: &[NodeId],
         leader_epoch: LeaderEpoch,
     ) -> VersionedRecord {
@@ -444,7 +445,7 @@ impl Controller {
             Some(given) => given.iter().map(|one| self.check_replicas(&one.broker_ids)).collect::<Result<_, _>>()?,
             None => self.spread(more as usize, factor)?,
         };
-        let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition((id, index), replicas, LeaderEpoch(0));
+        let new = |(replicas, index): (&Vec<NodeId>, i32)| self.new_partition(id, index, replicas, LeaderEpoch(0));
         Ok(assignments.iter().zip(now..).map(new).collect())
     }
 }

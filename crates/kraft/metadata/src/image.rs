@@ -2,8 +2,8 @@
 
 pub(crate) mod changes;
 
-use crate::image::changes::{Changes};
 use crate::features::{METADATA_VERSION, MetadataVersion};
+use crate::image::changes::Changes;
 use crate::topics::{PartitionRegistration, Topics};
 use imbl::OrdMap;
 use protocol::messages::access_control_entry_record::AccessControlEntryRecord;

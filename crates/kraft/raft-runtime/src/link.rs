@@ -241,7 +241,7 @@ impl ControllerLink {
     ) -> Result<(R::Response<'static>, Decided), Refusal> {
         let mut records = 0;
         let (reply, awaited) = self.quorum.submit(inner, |controller, log_end| {
-            let mut decision = self.decide(controller, log_end, (version, by), request)?;
+            let mut decision = self.decide(controller, log_end, version, by, request)?;
             self.placement.place(controller.image(), &mut decision.records);
             records = decision.records.len();
             see(controller.image(), &decision.records);
@@ -260,7 +260,7 @@ impl ControllerLink {
         version: i16,
         request: &R,
     ) -> Result<R::Response<'static>, Refusal> {
-        self.quorum.submit_and_sync(|controller, log_end| self.decide(controller, log_end, (version, NODE), request))
+        self.quorum.submit_and_sync(|controller, log_end| self.decide(controller, log_end, version, NODE, request))
     }
 
     /// As [`ControllerLink::ask_and_sync`], for a request that shares the sync of the next one. The answer counts only
@@ -273,7 +273,7 @@ impl ControllerLink {
         version: i16,
         request: &R,
     ) -> Result<R::Response<'static>, Refusal> {
-        let decide = |controller: &mut _, log_end| self.decide(controller, log_end, (version, NODE), request);
+        let decide = |controller: &mut _, log_end| self.decide(controller, log_end, version, NODE, request);
         self.quorum.decide(&mut self.quorum.inner.lock(), decide)
     }
 
@@ -281,7 +281,8 @@ impl ControllerLink {
         &self,
         controller: &mut controller::Controller,
         log_end: types::Offset,
-        (version, by): (i16, Asker<'_>),
+        version: i16,
+        by: Asker<'_>,
         request: &R,
     ) -> Result<Decision<R::Response<'static>>, Refusal> {
         let kraft_version = self.quorum.kraft_version();

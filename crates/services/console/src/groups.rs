@@ -1,6 +1,6 @@
 //! Groups: the list with how far each is behind, and one with its members, offsets and rebalances.
 
-use crate::lags::{read};
+use crate::lags::read;
 use crate::query::Query;
 use crate::reply::{Failure, Replied, ok};
 use crate::{Desk, lags, produce};

@@ -139,7 +139,6 @@ fn partition((topic, number): &Place, of: &GroupLag, member: Option<&String>, no
     })
 }
 
-
 /// JSON that the coordinator has sent.
 pub(crate) fn read(json: &str) -> Result<Value, Failure> {
     let unreadable = |error| Failure::new(502, format!("the group's coordinator sent what cannot be read: {error}"));

@@ -33,8 +33,8 @@ pub(crate) async fn write(service: &Service, desk: &Desk, topic: &str, body: &Va
     if ["key", "value"].iter().any(|part| body[part]["json"].is_string()) {
         service.learn_schemas().await;
     }
-    let key = part(service, ("key", wire::KEY_HEADER), fields, like.as_ref().map(|like| (&like.key, like)))?;
-    let value = part(service, ("value", wire::VALUE_HEADER), fields, like.as_ref().map(|like| (&like.value, like)))?;
+    let key = part(service, "key", wire::KEY_HEADER, fields, like.as_ref().map(|like| (&like.key, like)))?;
+    let value = part(service, "value", wire::VALUE_HEADER, fields, like.as_ref().map(|like| (&like.value, like)))?;
     let headers = match fields.get("headers") {
         Some(given) => headers(given)?,
         None => like.map(|like| like.headers).unwrap_or_default(),
@@ -54,7 +54,8 @@ pub(crate) async fn write(service: &Service, desk: &Desk, topic: &str, body: &Va
 /// schema that the original names; `schema` is the header in which it may do so.
 fn part(
     service: &Service,
-    (name, schema): (&str, &str),
+    name: &str,
+    schema: &str,
     fields: &Map<String, Value>,
     like: Option<(&Option<Vec<u8>>, &Stored)>,
 ) -> Result<Option<Vec<u8>>, Failure> {

@@ -262,7 +262,8 @@ impl Consumers {
     pub(crate) async fn answer(
         &self,
         proxy: &Proxy,
-        (group, name): (&str, &str),
+        group: &str,
+        name: &str,
         asked: &Asked<'_>,
     ) -> Result<Reply, Failure> {
         self.forget_idle();

@@ -115,7 +115,7 @@ impl Call<'_> {
                     body: &body,
                     wanted: self.wanted.map(|(_, format)| format),
                 };
-                self.proxy.consumers.answer(self.proxy, (group, name), &asked).await
+                self.proxy.consumers.answer(self.proxy, group, name, &asked).await
             }
             (_, [] | ["brokers" | "topics"] | ["topics", _] | ["consumers", _]) => Err(Failure::wrong_method()),
             _ => Err(Failure::not_found()),

@@ -1,9 +1,9 @@
 //! Records and JSON: what a value says, by the schema that it names; and a value that names its schema.
 
 use crate::avro::Form;
+use crate::parsing::Invalid;
 use crate::registry::{Guid, State, Version};
-use crate::parsing::{Invalid};
-use crate::schema::{Schema};
+use crate::schema::Schema;
 use crate::wire;
 use serde_json::Value as Json;
 use std::collections::BTreeMap;

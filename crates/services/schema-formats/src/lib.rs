@@ -4,13 +4,13 @@
 //! fold over the records of its `_schemas` topic, and each change of it is a function from that state to the records to
 //! be written. Nothing here knows HTTP, a topic's leader or a clock.
 
-mod parsing;
 pub mod avro;
 pub mod data;
 mod difference;
 pub mod json;
 mod judge;
 pub mod openapi;
+mod parsing;
 pub mod protobuf;
 pub mod registry;
 pub mod rest;

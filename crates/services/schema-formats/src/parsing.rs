@@ -1,6 +1,5 @@
 //! The inputs and errors that the parsers of all formats share.
 
-
 /// A schema that another one refers to.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Import {
@@ -14,4 +13,3 @@ pub struct Import {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct Invalid(pub String);
-

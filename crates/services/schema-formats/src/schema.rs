@@ -1,7 +1,7 @@
 //! A schema of any of the three formats.
 
-use crate::parsing::{Import, Invalid};
 use crate::difference::{Difference, Roles};
+use crate::parsing::{Import, Invalid};
 use crate::{avro, json, protobuf};
 
 /// The format of a schema.

@@ -2,7 +2,7 @@
 //! thread of its own keeps it up to date, from the first question on.
 
 use crate::topic::Topic;
-use crate::topic::writer::{PATIENCE};
+use crate::topic::writer::PATIENCE;
 use crate::{Cluster, connect};
 use schema_formats::registry::{Refusal, State};
 use schema_formats::{Judge, judge};

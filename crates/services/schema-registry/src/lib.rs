@@ -140,7 +140,7 @@ async fn answer(topic: Rc<Topic>, users: Rc<Users>, mut request: Request) -> Res
         accept: request.accept(),
         body: &body,
     };
-    let response = match answer_from(&topic, (&user, request.from), &asked).await {
+    let response = match answer_from(&topic, &user, request.from, &asked).await {
         Ok(response) => response,
         Err(refusal) => rest::Response::refusal(rest::CONTENT_TYPE, &refusal),
     };
@@ -155,7 +155,8 @@ async fn answer(topic: Rc<Topic>, users: Rc<Users>, mut request: Request) -> Res
 
 async fn answer_from(
     topic: &Rc<Topic>,
-    (user, from): (&User, IpAddr),
+    user: &User,
+    from: IpAddr,
     asked: &rest::Request<'_>,
 ) -> Result<rest::Response, Refusal> {
     topic.wait_until_read().await?;

@@ -548,17 +548,11 @@ impl Fill<'_> {
         }
         for (at, (column, of)) in (1_i64..).zip(&relation.columns) {
             let is_key = index.is_some() && at <= relation.keys as i64;
-            self.column(relation, (at, column, *of), is_key, &table);
+            self.column(relation, at, column, *of, is_key, &table);
         }
     }
 
-    fn column(
-        &mut self,
-        relation: &Relation,
-        (at, column, of): (i64, &str, Kind),
-        is_key: bool,
-        table: &[(&str, Datum)],
-    ) {
+    fn column(&mut self, relation: &Relation, at: i64, column: &str, of: Kind, is_key: bool, table: &[(&str, Datum)]) {
         self.add(
             "pg_attribute",
             &[
@@ -669,4 +663,3 @@ pub struct Scan {
     /// So many rows are enough.
     pub limit: Option<usize>,
 }
-

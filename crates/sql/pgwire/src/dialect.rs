@@ -11,8 +11,8 @@ mod scalar;
 mod select;
 mod sets;
 
-use crate::catalog::{Scan};
 use crate::catalog::Catalog;
+use crate::catalog::Scan;
 use crate::datum::Datum;
 use crate::types::Kind;
 use limits::Budget;

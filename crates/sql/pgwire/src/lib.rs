@@ -12,10 +12,10 @@ mod portals;
 mod rows;
 mod types;
 
+pub use catalog::Scan;
 pub use catalog::{Catalog, Relation, setting};
 pub use datum::Datum;
 pub use dialect::{Query, Refusal};
-pub use catalog::{Scan};
 pub use handshake::{Handshake, Progress};
 use messages::{Reader, Writer, take_message, write_error};
 use std::collections::{BTreeMap, VecDeque};

@@ -1,7 +1,7 @@
 //! Statements as they were written.
 
-use crate::names::{Name, TypeName};
 use crate::decimal::Decimal;
+use crate::names::{Name, TypeName};
 use crate::types::Type;
 use crate::value::Value;
 use std::time::Duration;

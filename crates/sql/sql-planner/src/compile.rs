@@ -1,13 +1,13 @@
 //! Expressions as they were written into expressions that run: columns are found, types are checked.
 
 use crate::ast::{Binary, Expression, Kind as Written};
-use crate::names::{TypeName};
 use crate::cast::{cast, is_castable, is_implicit, read};
 use crate::decimal::{DIGITS_MAX, Decimal};
 use crate::error::{Result, refuse};
 use crate::expr::{Arithmetic, Clock, Comparison, Expr, Kind};
 use crate::functions;
 use crate::limits::{EXPRESSION_SIZE_MAX, check_type};
+use crate::names::TypeName;
 use crate::types::{Type, decimal};
 use crate::value::Value;
 use std::collections::BTreeMap;

@@ -18,8 +18,6 @@
 //! # Ok::<(), Box<dyn std::error::Error>>(())
 //! ```
 
-mod names;
-mod planner;
 mod aggregates;
 mod ast;
 mod cast;
@@ -34,8 +32,10 @@ mod infer;
 mod json;
 mod lexer;
 mod limits;
+mod names;
 mod needed;
 mod parser;
+mod planner;
 mod pratt;
 mod select;
 mod source;
@@ -44,12 +44,12 @@ mod types;
 mod value;
 
 pub use ast::Steer;
-pub use planner::catalog::{About, Catalog, Inserted, Outcome, is_change, statements};
 pub use error::{InText, Refused};
 pub use formats::{Format, Schemas, TestRegistry, WrittenSchema};
 pub use infer::Sample;
-pub use planner::local::{Event, Local};
 pub use needed::Needed;
+pub use planner::catalog::{About, Catalog, Inserted, Outcome, is_change, statements};
+pub use planner::local::{Event, Local};
 pub use planner::query::{Answer, Found, Persistent};
 pub use source::{Source, TopicSettings, Windowing};
 pub use streams_dsl::Headers;

@@ -1,6 +1,5 @@
 //! Names of objects and types, as a statement spells them.
 
-
 use crate::decimal::Decimal;
 
 /// A name and its place in the text.
@@ -19,4 +18,3 @@ pub(crate) enum TypeName {
     Map(Box<TypeName>, Box<TypeName>),
     Struct(Vec<(String, TypeName)>),
 }
-

@@ -4,10 +4,10 @@
 
 use crate::cast::{cast, is_implicit};
 use crate::expr::{Comparison, Expr, Kind};
-use crate::planner::plan::{Plan};
-use crate::planner::query::{Answer};
-use crate::planner::reader::{without_window};
-use crate::planner::relation::{Node};
+use crate::planner::plan::Plan;
+use crate::planner::query::Answer;
+use crate::planner::reader::without_window;
+use crate::planner::relation::Node;
 use crate::source::Source;
 use crate::types::Type;
 use crate::value::Value;

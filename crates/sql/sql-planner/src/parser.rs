@@ -1,9 +1,9 @@
 //! Tokens into statements: what stands in all of them, and all but queries and expressions.
 
 use crate::ast::{Assert, ColumnOf, Create, Role, Select, Setting, Statement, Steer};
-use crate::names::{Name, TypeName};
 use crate::error::{Refused, Result, refuse};
 use crate::lexer::{Kind, Token, tokens};
+use crate::names::{Name, TypeName};
 use std::time::Duration;
 
 /// Words that cannot be names without quotes.

@@ -1,9 +1,9 @@
 //! Tokens into queries.
 
 use crate::ast::{Emit, Expression, From, Item, Join, JoinKind, Select, Shape, Window, Within};
-use crate::names::{Name};
 use crate::error::{Result, refuse};
 use crate::lexer::Kind;
+use crate::names::Name;
 use crate::parser::Parser;
 
 /// The most queries that stand in one.

@@ -1,12 +1,12 @@
 //! Streams and tables: topics with columns.
 
-use crate::types::{quoted};
 use crate::ast::{ColumnOf, Create, Role, Setting};
 use crate::compile::{Column, OwnTypes, Part};
 use crate::error::{Result, refuse};
 use crate::formats::{Format, Layout, Registry, Side};
 use crate::time::Pattern;
 use crate::types::Type;
+use crate::types::quoted;
 use std::collections::BTreeMap;
 use std::fmt::Write;
 use std::time::Duration;
@@ -442,7 +442,8 @@ impl Defaults {
         &self,
         options: &Options,
         topic: &str,
-        (key_format, value_format): (Format, Format),
+        key_format: Format,
+        value_format: Format,
         columns: &[Declared],
     ) -> Result<(Layout, Layout)> {
         let with_schemas = |layout: Layout, side: Side| {
@@ -537,7 +538,7 @@ pub(crate) fn create(create: &Create, columns: &[ColumnOf], types: &OwnTypes, de
     if create.is_table && keys.is_empty() {
         return refuse(name.at, "a table needs a PRIMARY KEY: write (id INT PRIMARY KEY, ..)");
     }
-    let (key, value) = defaults.layouts(&options, topic, (key_format, value_format), &columns)?;
+    let (key, value) = defaults.layouts(&options, topic, key_format, value_format, &columns)?;
     let window = options.window()?;
     if window.is_some() && key.columns.is_empty() {
         return refuse(name.at, "windows are a part of the key; write a KEY column, too");

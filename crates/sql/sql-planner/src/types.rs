@@ -1,11 +1,11 @@
 //! The types of columns and expressions.
 
-use std::fmt::Write;
-use crate::names::{Name, TypeName};
 use crate::decimal::DIGITS_MAX;
 use crate::error::{Result, refuse};
+use crate::names::{Name, TypeName};
 use std::collections::BTreeMap;
 use std::fmt;
+use std::fmt::Write;
 use std::sync::Arc;
 
 /// A type.
@@ -177,4 +177,3 @@ impl fmt::Display for Type {
 pub(crate) fn quoted(name: &str) -> String {
     format!("`{}`", name.replace('`', "``"))
 }
-

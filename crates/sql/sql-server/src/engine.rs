@@ -1,6 +1,5 @@
 //! The SQL of a node: it runs the queries that the cluster keeps, and has copies of tables for those who ask.
 
-use crate::shared::{Shared};
 use crate::copies::Copies;
 use crate::error::Error;
 use crate::feed::Patience;
@@ -9,8 +8,9 @@ use crate::permissions::{Authorizer, Permissions, User};
 use crate::registered::Registered;
 use crate::running::{Queries, State};
 use crate::session::{OfEngine, Session};
-use crate::shared::{Ask};
-use crate::statements::{Statements};
+use crate::shared::Ask;
+use crate::shared::Shared;
+use crate::statements::Statements;
 use crate::threads::Threads;
 use crate::time::now_millis;
 use client::Client;

@@ -6,7 +6,6 @@
 //!
 //! The cluster's topic of statements is the only state. Rows on a disk are copies, which can be deleted.
 
-mod shared;
 mod clients;
 mod copies;
 mod engine;
@@ -18,6 +17,7 @@ mod registered;
 mod rest;
 mod running;
 mod session;
+mod shared;
 mod statements;
 mod threads;
 mod time;
@@ -33,5 +33,5 @@ pub use registered::{Registered, RemoteRegistry};
 pub use rest::serve;
 pub use running::{Listed, Queries, State};
 pub use session::Session;
-pub use shared::{Changed};
-pub use statements::{kept_queries};
+pub use shared::Changed;
+pub use statements::kept_queries;

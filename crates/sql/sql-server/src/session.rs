@@ -1,13 +1,13 @@
 //! Statements that somebody gives one after another, and the answers to queries.
 
 use crate::copies::Copies;
-use crate::shared::{Shared};
 use crate::error::Error;
 use crate::feed::{self, Feed, Patience, Sink};
 use crate::kept::{Kept, KeptQuery};
 use crate::permissions::{Permissions, RECHECK_INTERVAL, User};
 use crate::registered::{Registrar, RemoteRegistry};
 use crate::running::State;
+use crate::shared::Shared;
 use crate::shared::{Ask, Changed};
 use crate::time::now_millis;
 use crate::topics::Topics;

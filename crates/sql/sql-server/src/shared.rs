@@ -1,23 +1,22 @@
 //! The state that the threads of an engine share, and the requests to change it.
 
-
-use tokio::sync::watch;
-use std::sync::Arc;
-use std::collections::BTreeMap;
-use sql_planner::Schemas;
-use schema_registry::Cluster;
-use parking_lot::Mutex;
-use crate::running::State;
-use crate::registered::Registered;
-use crate::permissions::User;
-use crate::permissions::Authorizer;
-use crate::kept::KeptQuery;
-use crate::kept::Kept;
 use crate::copies::Copies;
-use tokio::sync::oneshot;
-use sql_planner::Catalog;
-use crate::permissions::Permissions;
 use crate::error::Error;
+use crate::kept::Kept;
+use crate::kept::KeptQuery;
+use crate::permissions::Authorizer;
+use crate::permissions::Permissions;
+use crate::permissions::User;
+use crate::registered::Registered;
+use crate::running::State;
+use parking_lot::Mutex;
+use schema_registry::Cluster;
+use sql_planner::Catalog;
+use sql_planner::Schemas;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::oneshot;
+use tokio::sync::watch;
 
 /// A statement that somebody waits for.
 pub(crate) struct Ask {
@@ -40,7 +39,6 @@ pub struct Changed {
     /// Grows with each change.
     pub number: i64,
 }
-
 
 /// The part of an engine that all threads see.
 pub(crate) struct Shared {
@@ -86,4 +84,3 @@ impl Shared {
         kept.queries.values().map(|query| (Arc::clone(query), state(query))).collect()
     }
 }
-

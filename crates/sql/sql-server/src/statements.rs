@@ -6,11 +6,11 @@
 
 mod decide;
 
-use crate::shared::{Ask, Changed};
-use crate::shared::{Shared};
 use crate::error::Error;
 use crate::kept::{Kept, KeptQuery, Record, TOPIC};
 use crate::permissions::Permissions;
+use crate::shared::Shared;
+use crate::shared::{Ask, Changed};
 use crate::time::now_millis;
 use client::{
     Admin, Client, Fold, PartitionRecords, Producer, ProducerOptions, StateTopic, ToSend, Transactional, read_state,

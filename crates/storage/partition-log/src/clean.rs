@@ -438,6 +438,4 @@ impl SourceBatches<'_> {
     }
 }
 
-
 pub(crate) const CLEANED: &str = ".cleaned";
-

@@ -1,13 +1,13 @@
 //! Group commit of one log dir: everything that its logs have written becomes durable in one round; and the flush of
 //! whole logs, after which recovery need not look at them.
 
-use crate::write_ahead::{WRITE_BACK_BYTES};
-use crate::write_ahead::{end_of_slice};
-use crate::write_ahead::{write_back};
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::ticket::{FlushTicket, SyncTicket};
+use crate::write_ahead::WRITE_BACK_BYTES;
 use crate::write_ahead::WriteAhead;
+use crate::write_ahead::end_of_slice;
+use crate::write_ahead::write_back;
 use std::path::{Path, PathBuf};
 
 /// Up to this many dirty files are synced one by one, unless the round is small (docs/rfcs/0002-write-ahead.md has

@@ -5,7 +5,6 @@
 //! error fences its log for good. Nothing here spawns a thread, reads a clock or talks to anything but a [`Disk`]. The
 //! crate knows batches, not who sends or reads them.
 
-mod log_config;
 mod checkpoint;
 mod clean;
 mod commit;
@@ -18,6 +17,7 @@ mod file_names;
 mod folder;
 mod index;
 mod log;
+mod log_config;
 mod mem_disk;
 mod open_files;
 mod producers;
@@ -41,7 +41,10 @@ pub use error::{AppendError, DiskError, LogError, ReadError};
 pub use file_names::offset_of_file;
 pub use folder::Folder;
 pub use index::{OffsetEntry, TimeEntry, TxnEntry};
-pub use log::{Appended, ClosedSegment, Dirt, FoundTimestamp, Log, LogOptions, Recovery, RecoveryWatch, SegmentFiles, SegmentIndexes, Slice, is_moved, unmark_moved};
+pub use log::{
+    Appended, ClosedSegment, Dirt, FoundTimestamp, Log, LogOptions, Recovery, RecoveryWatch, SegmentFiles,
+    SegmentIndexes, Slice, is_moved, unmark_moved,
+};
 pub use log_config::{DisabledSafetyChecks, LogConfig};
 pub use mem_disk::{DiskFault, FaultyMemDisk};
 pub use open_files::BoundedDisk;

@@ -21,12 +21,12 @@ mod swap;
 mod tiered;
 mod window;
 
-use crate::log_config::{LogConfig, DisabledSafetyChecks};
 use crate::TxnEntry;
 use crate::disk::Disk;
 use crate::epochs::LeaderEpochs;
 use crate::error::{AppendError, DiskError, LogError};
 use crate::folder::Folder;
+use crate::log_config::{DisabledSafetyChecks, LogConfig};
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::{Segment, Write};
 use crate::write_ahead::WriteAhead;
@@ -324,7 +324,7 @@ impl Log {
         self.touched = true;
         let segment = self.segments.last_mut().expect("a log has a segment");
         segment.begun_by(now);
-        segment.append(self.disk.as_ref(), &self.folder, (bytes, write), header, self.config.index_interval_bytes)?;
+        segment.append(self.disk.as_ref(), &self.folder, bytes, write, header, self.config.index_interval_bytes)?;
         self.log_end = header.next_offset();
         self.note_producer(header, bytes, now)
     }

@@ -1,6 +1,5 @@
 //! The settings of a log.
 
-
 use crate::segment::Write;
 
 /// The settings of a log, from its topic's configs.
@@ -79,4 +78,3 @@ pub struct DisabledSafetyChecks {
     /// The cleaner takes the records of aborted transactions for committed ones.
     pub skip_aborted_record_check: types::NegativeControl,
 }
-

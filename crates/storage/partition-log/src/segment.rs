@@ -221,7 +221,8 @@ impl Segment {
         &mut self,
         disk: &dyn Disk,
         folder: &Folder,
-        (bytes, write): (&[&[u8]], Write),
+        bytes: &[&[u8]],
+        write: Write,
         header: &BatchHeader,
         index_interval: u64,
     ) -> Result<(), DiskError> {
@@ -361,14 +362,15 @@ impl Segment {
         from: u64,
         wanted: impl FnMut(&BatchHeader) -> bool,
     ) -> Result<Option<Located>, ReadError> {
-        self.scan_through(&mut [0; SCAN], (disk, folder), from, wanted)
+        self.scan_through(&mut [0; SCAN], disk, folder, from, wanted)
     }
 
     /// As [`Segment::scan`], with reads of the size of `window`, which holds a header at least.
     fn scan_through(
         &mut self,
         window: &mut [u8],
-        (disk, folder): (&dyn Disk, &Folder),
+        disk: &dyn Disk,
+        folder: &Folder,
         from: u64,
         mut wanted: impl FnMut(&BatchHeader) -> bool,
     ) -> Result<Option<Located>, ReadError> {
@@ -424,7 +426,7 @@ impl Segment {
             return Ok(None);
         }
         let last = Offset(self.base.0 + i64::from(entry.relative_offset));
-        match self.scan_through(&mut [0; BATCH_OVERHEAD], (disk, folder), position, |_| true) {
+        match self.scan_through(&mut [0; BATCH_OVERHEAD], disk, folder, position, |_| true) {
             Ok(found) => {
                 Ok(found.filter(|batch| batch.header.base_offset <= offset && batch.header.last_offset() == last))
             }

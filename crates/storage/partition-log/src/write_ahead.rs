@@ -497,7 +497,6 @@ pub(crate) fn remove(disk: &dyn Disk, root: &Path) -> Result<bool, DiskError> {
     }
 }
 
-
 /// Sends the bytes to the device a slice at a time, so that the syncs of others wait for one slice at most.
 pub(crate) fn write_back(file: &dyn DiskFile, mut from: u64, end: u64) -> std::io::Result<()> {
     while from < end {
@@ -508,11 +507,9 @@ pub(crate) fn write_back(file: &dyn DiskFile, mut from: u64, end: u64) -> std::i
     Ok(())
 }
 
-
 pub(crate) fn end_of_slice(from: u64, end: u64) -> u64 {
     (from + 1).next_multiple_of(WRITE_BACK_BYTES).min(end)
 }
-
 
 /// Bytes that no request waits for are written back in slices of this size. Smaller ones leave the device idle.
 pub(crate) const WRITE_BACK_BYTES: u64 = 256 << 10;

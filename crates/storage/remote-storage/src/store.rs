@@ -110,7 +110,7 @@ impl Store {
         let begun = self.keys.as_ref().map_or(Ok(None), Keys::begin).map_err(Fault::Disk)?;
         let (encryption, cipher) = begun.unzip();
         let log = (key(layout::LOG), u64::from(segment.bytes));
-        let chunks = self.put_file((&log.0, log.1), file, cipher.as_ref(), bytes_per_second).await?;
+        let chunks = self.put_file(&log.0, log.1, file, cipher.as_ref(), bytes_per_second).await?;
         let (object, ranges) = match &cipher {
             None => indexes.join(),
             Some(cipher) => indexes.map(|file| cipher.seal(file)).map_err(Fault::Disk)?.join(),
@@ -128,7 +128,8 @@ impl Store {
     /// Puts the segment file, in parts when it is large, so that no more than one part is in memory.
     async fn put_file(
         &self,
-        (key, len): (&str, u64),
+        key: &str,
+        len: u64,
         file: &dyn Source,
         cipher: Option<&Cipher>,
         pace: u64,

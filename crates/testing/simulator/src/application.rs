@@ -7,9 +7,9 @@ mod witness;
 
 use crate::controls::Control;
 use crate::machine::FOR_CLIENTS;
+use crate::machine::peers::{Between, OfProcess};
 use crate::model::Seen;
 use crate::options::{Options, Subject, generator};
-use crate::machine::peers::{Between, OfProcess};
 use crate::trace::Trace;
 use client::{Client, ClientOptions};
 use std::cell::RefCell;

@@ -5,7 +5,6 @@
 //! says what must hold after each step. Nothing here depends on real time, on addresses in memory or on the order of a
 //! hash map: the same seed gives the same trace.
 
-mod topics;
 mod application;
 mod caught;
 mod clients;
@@ -18,6 +17,7 @@ mod model;
 mod options;
 mod routes;
 mod shrink;
+mod topics;
 mod trace;
 mod world;
 

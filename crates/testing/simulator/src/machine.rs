@@ -5,9 +5,9 @@ pub(crate) mod peers;
 use crate::clock::SimClock;
 use crate::controls::Control;
 use crate::disk::LyingDisk;
+use crate::machine::peers::OfProcess;
 use crate::model::LOCK_MS;
 use crate::options::{Options, Subject, numbered};
-use crate::machine::peers::{OfProcess};
 use config::{NodeConfig, Properties};
 use metadata::MetadataVersion;
 use partition_log::{Disk, FaultyMemDisk, MetaProperties};
@@ -78,7 +78,7 @@ impl Machine {
         let mut rng = generator(Subject::Configuration);
         let dirs: &[&str] = if rng.below(3) == 0 { &["/d1", "/d2"] } else { &["/d1"] };
         let is_founder = options.nodes == 1 || (options.is_founded() && at == options.controllers().start);
-        let directory = format(&disk, dirs, clock.wall(), (at, is_founder), &mut rng)?;
+        let directory = format(&disk, dirs, clock.wall(), at, is_founder, &mut rng)?;
         let mut properties = properties(dirs, options, &mut rng);
         set_place(&mut properties, at, options);
         Ok(Machine {
@@ -207,7 +207,7 @@ impl Machine {
         self.kill();
         self.disk = FaultyMemDisk::new(self.seeds.next_u64());
         let dirs: Vec<&str> = self.properties.get("log.dirs").unwrap_or_default().split(',').collect();
-        self.directory = format(&self.disk, &dirs, self.clock.wall(), (at, false), &mut self.seeds)?;
+        self.directory = format(&self.disk, &dirs, self.clock.wall(), at, false, &mut self.seeds)?;
         self.was_wiped = true;
         Ok(())
     }
@@ -355,7 +355,8 @@ fn format(
     disk: &FaultyMemDisk,
     dirs: &[&str],
     now: Timestamp,
-    (at, is_founder): (usize, bool),
+    at: usize,
+    is_founder: bool,
     rng: &mut SeededRng,
 ) -> Result<Uuid, String> {
     let ids: Vec<Uuid> = dirs.iter().map(|_| Uuid::random(rng)).collect();

@@ -26,7 +26,7 @@ pub(crate) use replicas::Replicas;
 pub(crate) use shares::{Asked, LOCK_MS, Shares};
 pub(crate) use topics::{Change, Topic, Topics};
 
-use crate::topics::{LEDGER};
+use crate::topics::LEDGER;
 use server::{PartitionView, SteppedNode};
 use std::collections::BTreeMap;
 use types::{NodeId, Offset, Uuid};

@@ -203,4 +203,3 @@ pub(crate) const MOVER: usize = 12;
 
 /// The numbers of the members of the share group.
 pub(crate) const SHARERS: [usize; 2] = [13, 14];
-

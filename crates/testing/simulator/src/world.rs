@@ -14,15 +14,17 @@ mod tiers;
 use crate::topics::{LEDGER, tiered_configs};
 
 use crate::application::Application;
-use crate::clients::{Admin, Auditor, BOOKKEEPERS, Client, Committer, Consumer, Member, Mover, Producer, Sharer, Teller};
-use crate::options::{MOVER, SHARERS};
+use crate::clients::{
+    Admin, Auditor, BOOKKEEPERS, Client, Committer, Consumer, Member, Mover, Producer, Sharer, Teller,
+};
 use crate::clock::SimClock;
 use crate::controls::Control;
 use crate::link::Link;
 use crate::machine::Machine;
-use crate::model::{Key, Model, Seen};
-use crate::options::{Options, Subject, generator, numbered};
 use crate::machine::peers::{Alone, Between};
+use crate::model::{Key, Model, Seen};
+use crate::options::{MOVER, SHARERS};
+use crate::options::{Options, Subject, generator, numbered};
 use crate::routes::Routes;
 use crate::trace::Trace;
 use remote_storage::FaultyMemStore;

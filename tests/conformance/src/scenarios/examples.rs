@@ -126,7 +126,8 @@ fn leaves_data_alone(example: &str) -> bool {
 
 /// Whether an example goes on until it is told to end.
 fn serves(example: &str) -> bool {
-    ["thalweg server", "thalweg schema-registry", "thalweg console"].iter().any(|program| example.starts_with(program))
+    let commands = ["server", "schema-registry", "rest-proxy", "console", "sql-server"];
+    commands.iter().any(|command| example.starts_with(&format!("thalweg {command}")))
 }
 
 fn try_one(shell: &Shell, example: &str) -> Result<(), Fault> {

@@ -64,9 +64,9 @@ pub(super) fn works_when_copied(scene: &Scene<'_>) -> Result<(), Fault> {
     let bin = scene.path("bin");
     std::fs::create_dir(&bin).during(bin.display())?;
     let program = std::path::absolute(program(scene)?).during("the program's path")?;
-    for name in ["thalweg", "thalweg-0.1.0-linux-amd64"] {
-        std::os::unix::fs::symlink(&program, bin.join(name)).during(name)?;
-    }
+    std::os::unix::fs::symlink(&program, bin.join("thalweg")).during("thalweg")?;
+    let archive = ["-czf", "thalweg-0.1.0-linux-amd64.tar.gz", "-C", "bin", "thalweg"];
+    conformance::process::run(Command::new("tar").args(archive).current_dir(&scene.folder), CLIENT_DEADLINE)?;
     let free = || super::observe::free(scene);
     let (metrics, registry, proxy, sql) = (free()?, free()?, free()?, free()?);
     let mut command = Command::new(&program);

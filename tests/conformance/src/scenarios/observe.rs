@@ -148,7 +148,8 @@ pub(super) fn s49_hostile_scrapers(scene: &Scene<'_>) -> Result<(), Fault> {
         stream.write_all(request.as_bytes()).during(request)?;
         let mut answer = String::new();
         stream.read_to_string(&mut answer).during(request)?;
-        ensure(answer.starts_with("HTTP/1.1 400 "), || format!("{request:?}: {answer}"))?;
+        let status = if request.starts_with('\0') { "HTTP/1.1 400 " } else { "HTTP/1.1 405 " };
+        ensure(answer.starts_with(status), || format!("{request:?}: {answer}"))?;
     }
     let mut endless = connect(&http)?;
     // It ends the connection in the middle, so that the rest may not be taken.

@@ -1,4 +1,4 @@
-//! Services in a node's process authorize each request as the user and the host that it came from.
+//! A node's services authorize each request as the user and the host that it came from.
 
 use super::commands::program;
 use conformance::fault::{During, Fault, ensure};

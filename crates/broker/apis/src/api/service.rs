@@ -75,7 +75,7 @@ impl Service for NodeService {
             }
             reply = charge.to(reply);
         }
-        measured(&self.broker, (key.map(ApiKey::code), started), reply)
+        measured(&self.broker, key.map(ApiKey::code), started, reply)
     }
 
     fn before_send(&self, file: &Arc<dyn SendFile>, position: u64, len: usize) -> Option<Warming> {
@@ -88,7 +88,7 @@ impl Service for NodeService {
 }
 
 /// Counts the request once it is answered: its API, and when it came.
-fn measured(broker: &Arc<Broker>, (key, started): (Option<i16>, Monotonic), reply: Reply) -> Reply {
+fn measured(broker: &Arc<Broker>, key: Option<i16>, started: Monotonic, reply: Reply) -> Reply {
     let count = move |broker: &Broker, failed: bool| {
         broker.context.metrics.request(key, broker.context.clock.monotonic().since(started), failed);
     };
@@ -106,7 +106,7 @@ fn measured(broker: &Arc<Broker>, (key, started): (Option<i16>, Monotonic), repl
         }
         Reply::Undecided(undecided) => {
             let broker = Arc::clone(broker);
-            return Reply::Undecided(Box::pin(async move { measured(&broker, (key, started), undecided.await) }));
+            return Reply::Undecided(Box::pin(async move { measured(&broker, key, started, undecided.await) }));
         }
     }
     reply

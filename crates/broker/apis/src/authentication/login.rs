@@ -3,12 +3,12 @@
 //! Whatever fails ends the connection. On one that is logged in the same two requests log in again (KIP-368), as the
 //! same user.
 
-use crate::request::login::{Login};
 use crate::Broker;
 use crate::request::answer::ReplyTo;
 use crate::request::caller::Caller;
 use crate::request::caller::Principal;
 use crate::request::caller::Proof;
+use crate::request::login::Login;
 use crate::request::session::Session;
 use auth::{Authenticated, Mechanism, Refused, ServerLogin, Step};
 use network::{ConnContext, Outgoing, Reply};
@@ -117,14 +117,15 @@ fn step(broker: &Broker, cx: &mut ConnContext<Session>, message: &[u8]) -> Resul
     let of_token = ends_ms.map(|ends_ms| ends_ms.saturating_sub(accounts.now_ms).max(0));
     let lifetime_ms = of_token.into_iter().chain(accounts.users().session_ms).min();
     let proof = if by_token { Proof::Token } else { Proof::Own };
-    finish(broker, cx, (user, proof), lifetime_ms)?;
+    finish(broker, cx, user, proof, lifetime_ms)?;
     Ok((answer, lifetime_ms.unwrap_or(0)))
 }
 
 fn finish(
     broker: &Broker,
     cx: &mut ConnContext<Session>,
-    (user, proof): (String, Proof),
+    user: String,
+    proof: Proof,
     lifetime_ms: Option<i64>,
 ) -> Result<(), Refused> {
     if let Some(login) = cx.session.login() {

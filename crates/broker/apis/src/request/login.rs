@@ -1,9 +1,8 @@
 //! The SASL state of a connection.
 
-
-use types::Monotonic;
-use protocol::ApiKey;
 use auth::ServerLogin;
+use protocol::ApiKey;
+use types::Monotonic;
 
 /// The login of a connection whose listener asks for one.
 #[derive(Debug, Default)]
@@ -45,4 +44,3 @@ impl Login {
         self.is_bare && self.exchange.is_some()
     }
 }
-

@@ -1,12 +1,12 @@
 //! One connection as the node remembers it, and the things that all connections of an event loop share.
 
-use crate::request::login::{Login};
 use crate::request::answer::ReplyTo;
 use crate::request::authorization::Authorization;
 use crate::request::caller::Caller;
 use crate::request::caller::Identity;
 use crate::request::caller::Principal;
 use crate::request::caller::Proof;
+use crate::request::login::Login;
 use crate::request::throttle::Throttle;
 use coordinator_runtime::Coordinators;
 use network::Timers;
@@ -168,12 +168,12 @@ impl Session {
 
 #[cfg(test)]
 mod tests {
-    use crate::Arc;
-use crate::Throttle;
-use crate::request::session::LoopShared;
-use super::ApiKey;
+    use super::ApiKey;
     use super::Session;
+    use crate::Arc;
+    use crate::Throttle;
     use crate::request::answer::ReplyTo;
+    use crate::request::session::LoopShared;
     use std::rc::Rc;
 
     #[test]

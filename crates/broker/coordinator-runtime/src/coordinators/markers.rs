@@ -148,7 +148,7 @@ impl About {
             list.entry(topic).or_default().insert(partition);
         }
         coordinators.transactions.step(self.index, |transactions, now, effects| {
-            transactions.on_markers_written(now, &self.id, self.transaction, (&told, &failed), effects);
+            transactions.on_markers_written(now, &self.id, self.transaction, &told, &failed, effects);
         });
     }
 }
@@ -221,7 +221,7 @@ fn tell(coordinators: &Arc<Coordinators>, errand: Errand<Transactions>, elsewher
     if !settled.is_empty() {
         about.report(coordinators, settled.into_iter());
     }
-    (!own.is_empty()).then(|| write_own(coordinators, about, (end, markers.version >= 2), own))
+    (!own.is_empty()).then(|| write_own(coordinators, about, end, markers.version >= 2, own))
 }
 
 /// Whether a partition that the published metadata lack is gone. It may instead have come with the change that has
@@ -239,7 +239,8 @@ fn is_deleted(coordinators: &Coordinators, topic: &str, partition: i32) -> bool 
 fn write_own(
     coordinators: &Arc<Coordinators>,
     about: About,
-    (end, raised): (TransactionEnd, bool),
+    end: TransactionEnd,
+    raised: bool,
     partitions: Vec<(Box<str>, i32)>,
 ) -> Telling {
     let is_due = Arc::new(AtomicBool::new(true));

@@ -1,28 +1,30 @@
 //! Partitions on a disk in memory, for the tests of this crate and of those above it.
 
-
-use types::TopicPartition;
-use types::Timestamp;
-use types::Offset;
-use types::NodeId;
-use types::Monotonic;
-use types::LeaderEpoch;
-use telemetry::ReplicaMetrics;
-use std::sync::Arc;
-use std::path::Path;
-use std::collections::BTreeMap;
-use replication::Replica;
-use replication::Decision;
-use partition_log::commit;
-use partition_log::LogOptions;
-use partition_log::Log;
-use partition_log::FaultyMemDisk;
+use crate::partition::Home;
+use crate::partition::Partition;
+use crate::partition::log_config;
+use config::TopicConfig;
 use log_dirs::Committer;
 use log_dirs::Room;
-use config::TopicConfig;
-use crate::partition::log_config;
-use crate::partition::Partition;
-use crate::partition::Home;
+use partition_log::FaultyMemDisk;
+use partition_log::Log;
+use partition_log::LogOptions;
+use partition_log::commit;
+use record::BatchBuilder;
+use record::BatchOptions;
+use record::NewRecord;
+use replication::Decision;
+use replication::Replica;
+use std::collections::BTreeMap;
+use std::path::Path;
+use std::sync::Arc;
+use telemetry::ReplicaMetrics;
+use types::LeaderEpoch;
+use types::Monotonic;
+use types::NodeId;
+use types::Offset;
+use types::Timestamp;
+use types::TopicPartition;
 
 /// A partition of topic `t` that this node leads, on a disk in memory.
 pub fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -> Arc<Partition> {
@@ -81,3 +83,8 @@ pub fn settle(disk: &FaultyMemDisk, committer: &Committer, all: &[Arc<Partition>
     });
 }
 
+pub(crate) fn batch() -> Vec<u8> {
+    let mut builder = BatchBuilder::new(BatchOptions::default());
+    builder.append(&NewRecord { value: Some(b"v"), ..NewRecord::default() });
+    builder.build()
+}

@@ -1,6 +1,5 @@
 mod gather;
 
-use crate::partition::testing::{partition, elect, replace_log, settle};
 use super::CommitGroup;
 use super::Event;
 use super::Home;
@@ -8,6 +7,8 @@ use super::Partition;
 use super::Signal;
 use super::append::Asks;
 use super::log_config;
+use crate::partition::testing::batch;
+use crate::partition::testing::{elect, partition, replace_log, settle};
 use config::TopicConfig;
 use log_dirs::Room;
 use log_dirs::{Commit, Committer, LAG_MS_MAX};
@@ -79,12 +80,6 @@ fn a_deletion_of_records_that_were_cut_off_does_not_hit_those_in_their_place() {
     assert_eq!(partition.delete_records(None), Ok(Offset(1)));
     replace_log(&partition);
     assert_eq!(partition.checkpoints().log_start, Offset::ZERO);
-}
-
-fn batch() -> Vec<u8> {
-    let mut builder = BatchBuilder::new(BatchOptions::default());
-    builder.append(&NewRecord { value: Some(b"v"), ..NewRecord::default() });
-    builder.build()
 }
 
 #[test]

@@ -194,12 +194,7 @@ impl Partition {
     }
 
     /// As [`Partition::begin_tiered`], on a leader whose disk was replaced.
-    pub fn restore(
-        &self,
-        (offset, log_start): (Offset, Offset),
-        epochs: &[u8],
-        producers: &[u8],
-    ) -> Result<(), Refusal> {
+    pub fn restore(&self, offset: Offset, log_start: Offset, epochs: &[u8], producers: &[u8]) -> Result<(), Refusal> {
         let mut state = self.lock();
         if !state.replica.leads() || !state.awaits_tiers() {
             return Ok(());

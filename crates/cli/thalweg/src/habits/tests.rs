@@ -1,6 +1,6 @@
 use super::turns::{TOOLS, TURNS};
 use super::{advice, understood};
-use crate::cmd::args::{Args};
+use crate::cmd::args::Args;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use std::ffi::OsString;

@@ -381,7 +381,7 @@ impl Admin {
     pub async fn describe_producers(&self, topic: &str, partition: i32) -> Result<Vec<ProducerDescription>, Error> {
         let what = format!("cannot describe the producers of {topic}-{partition}");
         let ask = async |channel| self.ask_for_producers(&channel, topic, partition).await;
-        self.client.ask_leader(&what, (topic, partition), ask).await
+        self.client.ask_leader(&what, topic, partition, ask).await
     }
 
     /// One attempt of [`Admin::describe_producers`], on a connection to the leader.

@@ -8,10 +8,10 @@ mod share;
 
 use super::Admin;
 use crate::client::Lane;
-use crate::consumer::{GroupMetadata};
-use crate::fetch_types::{Isolation};
+use crate::consumer::GroupMetadata;
 use crate::coordinator::Coordinated;
 use crate::error::Error;
+use crate::fetch_types::Isolation;
 pub use describe::{GroupDescription, GroupExtras, GroupMember};
 pub use lag::{GroupLag, NextRecord};
 use network::Channel;

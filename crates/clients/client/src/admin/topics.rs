@@ -182,6 +182,6 @@ impl Admin {
             Error::check(&*what, result.error_code, None)?;
             Ok(result.low_watermark)
         };
-        self.client.ask_leader(&what, (topic, partition), ask).await
+        self.client.ask_leader(&what, topic, partition, ask).await
     }
 }

@@ -207,6 +207,6 @@ impl Admin {
             let result = result.ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
             Error::check(&*what, result.error_code, None)
         };
-        self.client.ask_leader(&what, (topic, *partition), ask).await
+        self.client.ask_leader(&what, topic, *partition, ask).await
     }
 }

@@ -5,9 +5,9 @@
 //! has something new. It only says so much: the consumer then fetches as always. A consumer that comes while a question
 //! is on its way is in the next one, and goes on to ask by itself until then.
 
-use crate::fetch_types::{Isolation, Key};
 use crate::client::Client;
 use crate::error::Error;
+use crate::fetch_types::{Isolation, Key};
 use network::ResponseFrame;
 use parking_lot::Mutex;
 use protocol::messages::fetch_request::FetchRequest;

@@ -1,23 +1,22 @@
 //! Waits for new records on a broker, in one fetch that the idle consumers of a client share.
 
-
-use types::Uuid;
-use tokio::time::Duration;
-use tokio::sync::watch;
-use std::sync::Arc;
-use std::collections::BTreeMap;
-use protocol::messages::fetch_response::PartitionData;
-use protocol::messages::fetch_request::FetchRequest;
-use network::ResponseFrame;
-use crate::error::Error;
 use crate::client::Client;
 use crate::client::quiet::{Group, Stage, Waiter};
-use crate::consumer::fetch_topics;
-use crate::consumer::fetch_request;
-use crate::consumer::fetch;
-use crate::fetch_types::{Key};
-use crate::fetch_types::{Isolation};
 use crate::consumer::ConsumerOptions;
+use crate::consumer::fetch;
+use crate::consumer::fetch_request;
+use crate::consumer::fetch_topics;
+use crate::error::Error;
+use crate::fetch_types::Isolation;
+use crate::fetch_types::Key;
+use network::ResponseFrame;
+use protocol::messages::fetch_request::FetchRequest;
+use protocol::messages::fetch_response::PartitionData;
+use std::collections::BTreeMap;
+use std::sync::Arc;
+use tokio::sync::watch;
+use tokio::time::Duration;
+use types::Uuid;
 
 /// A consumer's wait at partitions of one broker. It ends with it.
 pub(crate) struct Wait {
@@ -115,4 +114,3 @@ pub(crate) const ROUND: Duration = Duration::from_secs(5);
 
 /// The pause after an answer, for each partition that the next question has: a large one is not asked all the time.
 pub(crate) const PAUSE_EACH: Duration = Duration::from_micros(10);
-

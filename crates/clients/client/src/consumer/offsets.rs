@@ -1,8 +1,8 @@
 //! Offsets by timestamp and by special name.
 
-use crate::fetch_types::{Isolation};
 use crate::client::{Client, Lane};
 use crate::error::Error;
+use crate::fetch_types::Isolation;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
@@ -39,7 +39,7 @@ impl Client {
             Error::check(&*what, result.error_code, None)?;
             Ok((result.offset, result.timestamp))
         };
-        self.ask_leader(&what, (topic, partition), ask).await
+        self.ask_leader(&what, topic, partition, ask).await
     }
 
     /// As [`Client::list_offset`] for many partitions: one request to each leader. A partition that is missing in the

@@ -1,8 +1,8 @@
 //! The records of one partition in one fetch response.
 
-use super::{ConsumerOptions};
-use crate::fetch_types::{Isolation, Key};
+use super::ConsumerOptions;
 use crate::error::Error;
+use crate::fetch_types::{Isolation, Key};
 use network::ResponseFrame;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::PartitionData;

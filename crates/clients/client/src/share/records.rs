@@ -36,7 +36,9 @@ pub struct ShareRecords {
 impl ShareRecords {
     pub(super) fn new(
         frame: &Arc<ResponseFrame<ShareFetchRequest<'static>>>,
-        (node, place, topic): (i32, Place, &str),
+        node: i32,
+        place: Place,
+        topic: &str,
         data: &PartitionData<'_>,
         decompressed_bytes_max: usize,
     ) -> Self {

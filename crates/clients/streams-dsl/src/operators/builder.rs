@@ -1,12 +1,12 @@
 //! Where a topology begins: its topics, as streams and tables.
 
 use crate::datum::{Datum, Value, by_type};
-use crate::runtime::graph::{Graph, ROOT, Traits};
-use crate::operators::kstream::{KStream};
+use crate::operators::kstream::KStream;
 use crate::operators::ktable::{GlobalKTable, KTable};
-use crate::runtime::source::{TypedSource};
-use crate::runtime::state::{GlobalState, KeyValueState, VersionedState};
 use crate::operators::table_source::{Keeps, SourceTable};
+use crate::runtime::graph::{Graph, ROOT, Traits};
+use crate::runtime::source::TypedSource;
+use crate::runtime::state::{GlobalState, KeyValueState, VersionedState};
 use crate::window::millis;
 use regex::Regex;
 use std::cell::RefCell;
@@ -179,7 +179,7 @@ impl StreamsBuilder {
         let source = graph.number("KSTREAM-SOURCE-");
         let (name, topic, store) = (graph.number("KTABLE-SOURCE-"), graph.topic(topic, false), rows.store);
         graph.add(&[ROOT], &name.clone(), Traits::default(), move |writer| {
-            writer.global_table((&source, &name), topic, store);
+            writer.global_table(&source, &name, topic, store);
         });
         GlobalKTable { view: Arc::new(GlobalState(rows)) }
     }

@@ -1,16 +1,16 @@
 //! Several grouped streams that make one aggregate together.
 
-use crate::operators::builder::{Materialized};
-use crate::runtime::context::{Context, NextChange, Outcome, Slot, each_change};
 use crate::datum::{Codec, Datum, Key, Value};
-use crate::runtime::graph::{Graph, Traits};
+use crate::operators::builder::Materialized;
 use crate::operators::grouped::{Aggregate, Aggregated, Fold, KGroupedStream};
-use crate::operators::ktable::{KTable};
-use crate::record::Change;
-use crate::operators::windowed::session::{merge};
-use crate::runtime::state::{KeyValueState};
-use crate::window::{EmitStrategy, SessionWindows, Windowed};
+use crate::operators::ktable::KTable;
+use crate::operators::windowed::session::merge;
 use crate::operators::windowed::{Cut, WindowTable, Windows};
+use crate::record::Change;
+use crate::runtime::context::{Context, NextChange, Outcome, Slot, each_change};
+use crate::runtime::graph::{Graph, Traits};
+use crate::runtime::state::KeyValueState;
+use crate::window::{EmitStrategy, SessionWindows, Windowed};
 use std::cell::RefCell;
 use std::collections::BTreeSet;
 use std::rc::Rc;

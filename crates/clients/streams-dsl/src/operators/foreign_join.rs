@@ -4,18 +4,18 @@
 //! gets the right row back through another one, now and whenever that changes. An answer counts only if the left row is
 //! still the one that asked, which a hash of it tells.
 
-use crate::runtime::context::{Context, Next, OnChange, OnRecord, Outcome, Slot, each_record};
 use crate::datum::{Codec, Datum, Key, Undecodable, Value};
-use crate::runtime::graph::{Graph, Traits};
-use crate::operators::kstream::{sink};
-use crate::operators::ktable::{KTable, Upstream};
+use crate::fault::Fault;
 use crate::murmur3::hash128;
+use crate::operators::kstream::sink;
+use crate::operators::ktable::{KTable, Upstream};
+use crate::operators::table_source::{Keeps, SourceTable};
 use crate::output::Envelope;
 use crate::record::{Change, Record};
-use crate::runtime::source::{TypedSource};
+use crate::runtime::context::{Context, Next, OnChange, OnRecord, Outcome, Slot, each_record};
+use crate::runtime::graph::{Graph, Traits};
+use crate::runtime::source::TypedSource;
 use crate::runtime::state::{KeyValueState, View};
-use crate::operators::table_source::{Keeps, SourceTable};
-use crate::fault::{Fault};
 use std::collections::BTreeSet;
 use std::rc::Rc;
 use std::sync::Arc;
@@ -333,7 +333,7 @@ fn answer_subscriptions<K: Key, F: Datum, B: Datum>(
                         let row = [&kept.prefix(key)[..], asked.left_key].concat();
                         let leaves = matches!(asked.instruction, Instruction::Leave | Instruction::LeaveAndAnswer);
                         let value = Some(record.value).filter(|_| !leaves);
-                        kept.rows.put_with(context, &row, value, (record.timestamp, record.headers));
+                        kept.rows.put_with(context, &row, value, record.timestamp, record.headers);
                     }
                     None if asked.instruction != Instruction::Join => {
                         context.drop_record();
@@ -381,21 +381,24 @@ fn answer_changes<K: Key, F: Datum, B: Datum>(
         let only_latest = writer.is_versioned(&parents[0]);
         writer.processor(&name, &parents, &[kept.rows.store], move |next| {
             let (kept, next) = (kept.clone(), Next::<K, Answer>::new(next));
-            crate::runtime::context::each_change(move |context: &mut Context<'_>, change: Change<'_, F, B>| -> Outcome {
-                if only_latest && !change.latest {
-                    context.drop_record();
-                    return Ok(());
-                }
-                let Change { timestamp, headers, new, .. } = change;
-                for (_, row) in context.rows(kept.rows.store).with_prefix(&kept.prefix(change.key)) {
-                    // A row begins with its time.
-                    let asked = Subscription::decode(&row[8..]).map_err(crate::runtime::state::unreadable)?;
-                    let left_key = kept.left_keys.decode(asked.left_key).map_err(crate::runtime::state::unreadable)?;
-                    let answer = Answer::new(asked.hash, new, asked.partition);
-                    next.forward(context, Record { key: Some(&left_key), value: &answer, timestamp, headers })?;
-                }
-                Ok(())
-            })
+            crate::runtime::context::each_change(
+                move |context: &mut Context<'_>, change: Change<'_, F, B>| -> Outcome {
+                    if only_latest && !change.latest {
+                        context.drop_record();
+                        return Ok(());
+                    }
+                    let Change { timestamp, headers, new, .. } = change;
+                    for (_, row) in context.rows(kept.rows.store).with_prefix(&kept.prefix(change.key)) {
+                        // A row begins with its time.
+                        let asked = Subscription::decode(&row[8..]).map_err(crate::runtime::state::unreadable)?;
+                        let left_key =
+                            kept.left_keys.decode(asked.left_key).map_err(crate::runtime::state::unreadable)?;
+                        let answer = Answer::new(asked.hash, new, asked.partition);
+                        next.forward(context, Record { key: Some(&left_key), value: &answer, timestamp, headers })?;
+                    }
+                    Ok(())
+                },
+            )
         });
     })
 }

@@ -1,16 +1,16 @@
 //! Events and rows by key, and what is counted or aggregated of them without windows.
 
-use crate::operators::builder::{Materialized};
-use crate::runtime::context::{Context, NextChange, OnChange, OnRecord, Outcome, Slot, each_change};
 use crate::datum::{Datum, Key, Undecodable, Value, by_type};
-use crate::runtime::graph::{Graph, Traits, Writer};
+use crate::fault::Fault;
+use crate::operators::builder::Materialized;
 use crate::operators::kstream::{KStream, Regrouping};
 use crate::operators::ktable::{KTable, Upstream};
 use crate::output::Envelope;
 use crate::record::{Change, Record};
+use crate::runtime::context::{Context, NextChange, OnChange, OnRecord, Outcome, Slot, each_change};
+use crate::runtime::graph::{Graph, Traits, Writer};
 use crate::runtime::source::{Incoming, Source};
 use crate::runtime::state::{KeyValueState, View};
-use crate::fault::{Fault};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::marker::PhantomData;

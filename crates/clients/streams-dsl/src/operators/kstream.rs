@@ -1,16 +1,16 @@
 //! Streams of events, and what can be done with each event alone. Joins and groups stand in files of their own.
 
-use crate::operators::builder::{Materialized};
-use crate::runtime::context::{Context, Next, Outcome, each_record};
 use crate::datum::{Codec, Datum, Key, Value, by_type};
-use crate::runtime::graph::{Graph, Traits, Writer};
-use crate::operators::grouped::{KGroupedStream};
-use crate::operators::ktable::{KTable};
+use crate::operators::builder::Materialized;
+use crate::operators::grouped::KGroupedStream;
+use crate::operators::ktable::KTable;
+use crate::operators::table_source::{Keeps, SourceTable};
 use crate::output::Envelope;
 use crate::record::Record;
-use crate::runtime::source::{TypedSource};
-use crate::runtime::state::{KeyValueState};
-use crate::operators::table_source::{Keeps, SourceTable};
+use crate::runtime::context::{Context, Next, Outcome, each_record};
+use crate::runtime::graph::{Graph, Traits, Writer};
+use crate::runtime::source::TypedSource;
+use crate::runtime::state::KeyValueState;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::marker::PhantomData;

@@ -1,14 +1,14 @@
 //! Tables: rows by key, each replaced by the next one of its key. Joins of tables stand in files of their own.
 
+use crate::datum::{Codec, Datum, Key, Value};
+use crate::fault::Fault;
+use crate::operators::grouped::KGroupedTable;
+use crate::operators::kstream::KStream;
+use crate::record::{Change, Record};
 use crate::runtime::context::{Context, NextChange, Outcome, each_change};
 use crate::runtime::context::{Next, Slot};
-use crate::datum::{Codec, Datum, Key, Value};
 use crate::runtime::graph::{Graph, Traits};
-use crate::operators::grouped::{KGroupedTable};
-use crate::operators::kstream::{KStream};
-use crate::record::{Change, Record};
 use crate::runtime::state::{KeyValueState, View};
-use crate::fault::{Fault};
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeSet;
 use std::rc::Rc;

@@ -1,13 +1,13 @@
 //! Joins of a stream with a table: each event with the row of its key, or with that of a global table's.
 
-use crate::runtime::context::{Context, Next, OnRecord, Outcome, Slot, each_record};
 use crate::datum::{Codec, Datum, Key, Value};
-use crate::runtime::graph::{StoreKind, Traits};
 use crate::held::Held;
-use crate::operators::kstream::{KStream};
+use crate::operators::kstream::KStream;
 use crate::operators::ktable::{GlobalKTable, KTable};
 use crate::record::{Headers, Record};
-use crate::runtime::changelog_form::{Form};
+use crate::runtime::changelog_form::Form;
+use crate::runtime::context::{Context, Next, OnRecord, Outcome, Slot, each_record};
+use crate::runtime::graph::{StoreKind, Traits};
 use crate::runtime::state::{View, unreadable};
 use crate::window::millis;
 use std::marker::PhantomData;

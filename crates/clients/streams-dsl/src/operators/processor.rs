@@ -1,15 +1,15 @@
 //! Operators of the user's own, with stores, and called when a time has come.
 
-use crate::runtime::context::{PunctuationType};
-use crate::runtime::context::{Punctuation, Schedule};
-use crate::runtime::context::{Context, Next, OnRecord, Outcome, Slot};
 use crate::datum::{Datum, Value, by_type};
-use crate::runtime::graph::{Traits};
-use crate::operators::kstream::{KStream};
+use crate::fault::Fault;
+use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
+use crate::runtime::context::PunctuationType;
+use crate::runtime::context::STREAM_TIME;
+use crate::runtime::context::{Context, Next, OnRecord, Outcome, Slot};
+use crate::runtime::context::{Punctuation, Schedule};
+use crate::runtime::graph::Traits;
 use crate::runtime::state::{KeyValueState, timed, unreadable};
-use crate::fault::{Fault};
-use crate::runtime::context::{STREAM_TIME};
 use crate::window::millis;
 use std::ops::Bound;
 use std::time::Duration;

@@ -1,10 +1,10 @@
 //! Events whose form is only known when the program runs: a schema that a user has typed in, and no type of Rust.
 
-use crate::runtime::context::{Context, Next, Outcome, each_record};
 use crate::datum::{Datum, by_type};
-use crate::operators::kstream::{KStream};
+use crate::fault::Fault;
+use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
-use crate::fault::{Fault};
+use crate::runtime::context::{Context, Next, Outcome, each_record};
 use std::sync::Arc;
 use types::{Offset, PartitionId, Timestamp};
 

@@ -3,12 +3,12 @@
 //! Each side keeps its events for the length of the window and looks into the store of the other. Where an event
 //! without a partner has a result, too, it waits in a third store until none can come any more.
 
-use crate::runtime::context::{Context, Next, OnRecord, Outcome, Slot, each_record};
 use crate::datum::{Codec, Datum, Key, Value};
-use crate::runtime::graph::{Graph, StoreKind, Traits};
-use crate::operators::kstream::{KStream};
+use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
 use crate::runtime::changelog_form::{Form, InChangelog};
+use crate::runtime::context::{Context, Next, OnRecord, Outcome, Slot, each_record};
+use crate::runtime::graph::{Graph, StoreKind, Traits};
 use crate::runtime::state::{Segments, parts, unreadable};
 use crate::window::JoinWindows;
 use std::marker::PhantomData;
@@ -100,8 +100,8 @@ impl<K: Key, A: Value> KStream<K, A> {
                 let join = join.clone();
                 Arc::new(move |b, a| join(a, b))
             };
-            let left_side = Side::<K, A, B, R>::new(keeps, windows, (true, kind.left_alone), join, keys.clone());
-            let right_side = Side::<K, B, A, R>::new(keeps, windows, (false, kind.right_alone), reversed, keys);
+            let left_side = Side::<K, A, B, R>::new(keeps, windows, true, kind.left_alone, join, keys.clone());
+            let right_side = Side::<K, B, A, R>::new(keeps, windows, false, kind.right_alone, reversed, keys);
             let stores: Vec<usize> = [keeps.right.store].into_iter().chain(lonely.clone()).collect();
             writer.processor(this, &[this_above], &stores, left_side.make());
             let stores: Vec<usize> = [keeps.left.store].into_iter().chain(lonely).collect();
@@ -284,7 +284,8 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
     fn new(
         keeps: Sides,
         windows: JoinWindows,
-        (is_left, alone): (bool, bool),
+        is_left: bool,
+        alone: bool,
         join: Joiner<M::Some, O::Some, R>,
         keys: Codec<K>,
     ) -> Side<K, M, O, R> {
@@ -332,7 +333,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
             } else {
                 let key = self.keys.decode(&rest[1..]).map_err(unreadable)?;
                 for value in values(&list) {
-                    self.tell_alone(context, &key, (is_left, value), Timestamp(at))?;
+                    self.tell_alone(context, &key, is_left, value, Timestamp(at))?;
                 }
                 lonely.put(context, &row, None, Timestamp(now));
             }
@@ -346,7 +347,8 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
         &self,
         context: &mut Context<'_>,
         key: &K,
-        (is_left, value): (bool, &[u8]),
+        is_left: bool,
+        value: &[u8],
         timestamp: Timestamp,
     ) -> Outcome {
         let joined = match is_left == self.is_left {

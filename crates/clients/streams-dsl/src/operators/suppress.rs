@@ -9,17 +9,17 @@
 //! The changelog is written when the task commits: a change that came and went since the last commit is never seen
 //! there.
 
-use crate::runtime::context::{Context, NextChange, OnChange, Outcome, Slot};
 use crate::datum::{Codec, Datum, Key, Undecodable};
-use crate::runtime::graph::{StoreKind, StoreSpec, Traits};
+use crate::fault::Fault;
 use crate::held::Held;
 use crate::operators::ktable::{KTable, Upstream};
 use crate::output::{Envelope, Output};
 use crate::record::{Change, Headers};
-use crate::runtime::changelog_form::{Form};
+use crate::runtime::changelog_form::Form;
+use crate::runtime::context::{Context, NextChange, OnChange, Outcome, Slot};
+use crate::runtime::graph::{StoreKind, StoreSpec, Traits};
 use crate::runtime::state::{View, unreadable};
 use crate::store::Rows;
-use crate::fault::{Fault};
 use crate::window::{Windowed, millis};
 use std::ops::Bound;
 use std::rc::Rc;

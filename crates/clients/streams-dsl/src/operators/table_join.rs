@@ -1,12 +1,12 @@
 //! Joins of two tables by their keys. The result is a table: a row changes when one of its two does.
 
-use crate::runtime::context::{Context, NextChange, OnChange, Outcome, Slot, each_change};
 use crate::datum::{Codec, Datum, Key, Value};
-use crate::runtime::graph::{Graph, Traits};
+use crate::fault::Fault;
 use crate::operators::ktable::{KTable, Keeper, Upstream};
 use crate::record::Change;
+use crate::runtime::context::{Context, NextChange, OnChange, Outcome, Slot, each_change};
+use crate::runtime::graph::{Graph, Traits};
 use crate::runtime::state::{KeyValueState, View};
-use crate::fault::{Fault};
 use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::sync::Arc;
@@ -97,7 +97,13 @@ struct Joined<K, A, B, R> {
 }
 
 impl<K: Key, A: Datum, B: Datum, R: Datum> Joined<K, A, B, R> {
-    fn write(&self, writer: &mut crate::runtime::graph::Writer<'_>, name: &str, names: [String; 2], parents: [String; 2]) {
+    fn write(
+        &self,
+        writer: &mut crate::runtime::graph::Writer<'_>,
+        name: &str,
+        names: [String; 2],
+        parents: [String; 2],
+    ) {
         let [this, other] = &names;
         let JoinedView { left: left_view, right: right_view, kind, join: join_rows } = self.view.clone();
         let tells_old = self.tells_old.get();

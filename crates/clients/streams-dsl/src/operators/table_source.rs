@@ -1,10 +1,10 @@
 //! A table made from events: each event is the new row of its key.
 
-use crate::runtime::context::{Context, NextChange, OnRecord, Outcome, Slot};
 use crate::datum::{Datum, Key, Value};
-use crate::runtime::graph::{Writer};
-use crate::operators::ktable::{Upstream};
+use crate::operators::ktable::Upstream;
 use crate::record::{Change, Record};
+use crate::runtime::context::{Context, NextChange, OnRecord, Outcome, Slot};
+use crate::runtime::graph::Writer;
 use crate::runtime::state::{KeyValueState, VersionedState, View};
 use std::cell::Cell;
 use std::sync::Arc;

@@ -1,22 +1,22 @@
 //! Events by key and time: what is counted or aggregated of them in windows.
 
 pub(crate) mod session;
-pub(crate) mod time_window;
 pub(crate) mod sliding;
+pub(crate) mod time_window;
 
-use crate::operators::builder::{Materialized};
-use crate::runtime::context::{Context, NextChange, Outcome, Slot};
 use crate::datum::{Codec, Datum, Key, Value};
-use crate::runtime::graph::{Graph, Traits};
+use crate::fault::Fault;
+use crate::operators::builder::Materialized;
 use crate::operators::grouped::{Aggregated, Fold, KGroupedStream};
-use crate::operators::ktable::{KTable};
-use crate::record::{Change, Headers, Record};
-use crate::runtime::changelog_form::{InChangelog};
+use crate::operators::ktable::KTable;
 use crate::operators::windowed::session::{Merge, Sessions, merge};
-use crate::operators::windowed::sliding::{Sliding};
+use crate::operators::windowed::sliding::Sliding;
+use crate::operators::windowed::time_window::Aligned;
+use crate::record::{Change, Headers, Record};
+use crate::runtime::changelog_form::InChangelog;
+use crate::runtime::context::{Context, NextChange, Outcome, Slot};
+use crate::runtime::graph::{Graph, Traits};
 use crate::runtime::state::{Segments, View, parts, timed};
-use crate::fault::{Fault};
-use crate::operators::windowed::time_window::{Aligned};
 use crate::window::{
     EmitStrategy, SessionWindows, SlidingWindows, TimeWindows, Windowed, session_keys, time_window_keys,
 };
@@ -332,7 +332,8 @@ impl<K: Key, V: Value, A: Datum> Parts<K, V, A> {
         &self,
         context: &mut Context<'_>,
         record: Record<'_, K, V>,
-        (key, row): (&K, &[u8]),
+        key: &K,
+        row: &[u8],
         next: &Arc<NextChange<Windowed<K>, A>>,
         update: Update<A>,
     ) -> Outcome {
@@ -394,7 +395,8 @@ impl<K: Key, V: Value, A: Datum> Parts<K, V, A> {
         &self,
         context: &mut Context<'_>,
         next: &Arc<NextChange<Windowed<K>, A>>,
-        (first, last): (i64, i64),
+        first: i64,
+        last: i64,
         size_ms: i64,
     ) -> Outcome {
         for (row, value) in self.rows.fetch_all(context, first, last) {

@@ -3,11 +3,11 @@
 //!
 //! So the operators below get fewer changes, and the changelog fewer records.
 
-use crate::runtime::context::{Context, NextChange, Origin, Outcome};
 use crate::datum::{Datum, Key};
 use crate::record::{Change, Headers};
-use crate::runtime::changelog_form::{logged};
 use crate::row_map::RowMap;
+use crate::runtime::changelog_form::logged;
+use crate::runtime::context::{Context, NextChange, Origin, Outcome};
 use std::any::Any;
 use std::collections::BTreeMap;
 use std::sync::Arc;

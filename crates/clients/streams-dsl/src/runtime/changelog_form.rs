@@ -1,9 +1,8 @@
 //! How the entries of a store are laid out in its changelog.
 
-
-use crate::runtime::state::parts;
 use crate::runtime::graph::StoreSpec;
-use crate::runtime::state::{Segments};
+use crate::runtime::state::Segments;
+use crate::runtime::state::parts;
 
 /// How a store's rows follow from its changelog.
 #[derive(Clone, Copy, Debug)]
@@ -32,7 +31,6 @@ pub(crate) enum InChangelog {
     Events { number: usize },
 }
 
-
 /// A row as it stands in the changelog, where it is that of a table.
 pub(crate) fn logged<'r>(spec: &StoreSpec, row: &[u8], value: Option<&'r [u8]>) -> (Vec<u8>, Option<&'r [u8]>) {
     let after_time = |value: &'r [u8]| &value[8..];
@@ -46,4 +44,3 @@ pub(crate) fn logged<'r>(spec: &StoreSpec, row: &[u8], value: Option<&'r [u8]>) 
         Form::Plain | Form::Versions { .. } | Form::HeldBack => (row.to_vec(), value),
     }
 }
-

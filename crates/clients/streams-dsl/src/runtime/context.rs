@@ -3,18 +3,18 @@
 //! An operator is taken out of its place while it works, so it can hand records on to those below while it changes
 //! itself. A topology has no cycles, so none is reached twice at once.
 
-use std::time::Duration;
-use crate::window::millis;
-use crate::runtime::cache::{Cache};
-use crate::runtime::graph::{StoreSpec};
+use crate::fault::Fault;
 use crate::held::Held;
 use crate::output::{Envelope, Output};
 use crate::record::{Change, Headers, Record};
+use crate::runtime::cache::Cache;
+use crate::runtime::graph::StoreSpec;
 use crate::store::Rows;
-use crate::fault::{Fault};
+use crate::window::millis;
 use std::any::Any;
 use std::marker::PhantomData;
 use std::sync::Arc;
+use std::time::Duration;
 use types::{Offset, PartitionId, Timestamp};
 
 pub(crate) type Outcome = Result<(), Fault>;
@@ -241,7 +241,6 @@ pub(crate) fn each_change<K: 'static, V: 'static>(
 /// The clock that has the greatest timestamp that a task has taken in.
 pub(crate) const STREAM_TIME: usize = 0;
 
-
 /// A scheduled call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Punctuation {
@@ -266,7 +265,6 @@ impl Schedule {
     }
 }
 
-
 /// Which time a schedule follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PunctuationType {
@@ -275,4 +273,3 @@ pub enum PunctuationType {
     /// The clock on the wall.
     WallClockTime,
 }
-

@@ -6,9 +6,9 @@
 //! which have to tell old rows. The order of the second pass decides in which order an operator's children get a
 //! record, and how sub-topologies are numbered.
 
-use crate::runtime::context::{Slot};
-use crate::runtime::context::{Schedule};
-use crate::runtime::changelog_form::{Form};
+use crate::runtime::changelog_form::Form;
+use crate::runtime::context::Schedule;
+use crate::runtime::context::Slot;
 use crate::runtime::source::{Extractor, Source};
 use regex::Regex;
 use std::cmp::Reverse;
@@ -359,7 +359,7 @@ impl Writer<'_> {
     }
 
     /// A global table: the node that reads it, and the one that keeps it.
-    pub(crate) fn global_table(&mut self, (source, table): (&str, &str), topic: usize, store: usize) {
+    pub(crate) fn global_table(&mut self, source: &str, table: &str, topic: usize, store: usize) {
         self.check_source(topic);
         self.node(source, &[], &[], Role::GlobalSource { topic });
         self.node(table, &[source.to_owned()], &[store], Role::GlobalTable);

@@ -1,9 +1,9 @@
 //! Where records enter a task: bytes become typed.
 
-use crate::runtime::context::{Context, Next, Outcome};
 use crate::datum::{Codec, Datum, Undecodable, Value};
+use crate::fault::Fault;
 use crate::record::{Headers, Record};
-use crate::fault::{Fault};
+use crate::runtime::context::{Context, Next, Outcome};
 use std::marker::PhantomData;
 use std::sync::Arc;
 use types::{Offset, Timestamp};

@@ -9,13 +9,13 @@
 //! Windows stand in segments of time, so that the closed ones go as a range and the windows of one key are still
 //! neighbours.
 
-use crate::runtime::context::{Context};
 use crate::datum::{Codec, Datum, Undecodable};
-use crate::runtime::graph::{Graph, StoreKind};
+use crate::fault::Fault;
 use crate::record::Headers;
 use crate::runtime::changelog_form::{Form, InChangelog};
+use crate::runtime::context::Context;
+use crate::runtime::graph::{Graph, StoreKind};
 use crate::store::Row;
-use crate::fault::{Fault};
 use std::marker::PhantomData;
 use types::Timestamp;
 
@@ -83,7 +83,7 @@ impl<K, V: Datum> KeyValueState<K, V> {
 
     /// Sets or deletes a row, and tells the changelog.
     pub(crate) fn put(&self, context: &mut Context<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
-        self.put_with(context, key, value, (at, Headers::NONE));
+        self.put_with(context, key, value, at, Headers::NONE);
     }
 
     /// The same where the changelog has headers.
@@ -92,7 +92,8 @@ impl<K, V: Datum> KeyValueState<K, V> {
         context: &mut Context<'_>,
         key: &[u8],
         value: Option<&V>,
-        (at, headers): (Timestamp, &Headers),
+        at: Timestamp,
+        headers: &Headers,
     ) {
         let envelope = context.change(self.changelog, at, headers);
         let value = value.map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));

@@ -1,6 +1,6 @@
-use super::{Layout};
-use crate::task_id::{TaskId};
+use super::Layout;
 use crate::error::Error;
+use crate::task_id::TaskId;
 use std::time::Duration;
 use streams_dsl::{JoinWindows, StreamsBuilder, TimeWindows, Topology};
 

@@ -8,7 +8,7 @@ use super::Tasks;
 use crate::active_task::{GivenUp, Position};
 use crate::dead_letters::Fate;
 use crate::error::Error;
-use crate::task_id::{TaskId};
+use crate::task_id::TaskId;
 use std::collections::BTreeMap;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 

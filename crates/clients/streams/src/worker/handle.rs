@@ -1,8 +1,8 @@
 //! Asking and steering an application while it runs, from anywhere in its program.
 
 use crate::error::Error;
-use crate::task_id::{TaskId};
 use crate::metrics::{Counters, Metrics};
+use crate::task_id::TaskId;
 use crate::worker::Shared;
 use client::partition_for_key;
 use parking_lot::Mutex;
@@ -155,7 +155,5 @@ pub(crate) struct Question {
     pub(crate) answer: oneshot::Sender<Row>,
 }
 
-
 /// A row with its time before it, if there is one.
 pub(crate) type Row = Option<Vec<u8>>;
-

@@ -19,8 +19,8 @@
 
 use super::{OTHERS_SESSION_LOOK, OTHERS_SESSION_MAX, REBALANCE_TIMEOUT, Shared, Worker, stopped};
 use crate::error::Error;
-use crate::task_id::{TaskId};
 use crate::options::{GroupProtocol, Guarantee};
+use crate::task_id::TaskId;
 use client::{
     Admin, Assignment, Client, GroupMember, GroupMetadata, Membership, MembershipOptions, Producer, StreamsMembership,
 };

@@ -4,12 +4,12 @@
 //! A question is a record without a value. The instance that runs the key's task writes the row under the same record
 //! key. While a task moves nobody answers, and [`crate::Handle::ask`] repeats the question.
 
-use crate::worker::handle::{Row};
-use crate::worker::handle::{Question};
 use crate::error::Error;
-use crate::worker::handle::{read_of_task};
 use crate::topics;
 use crate::worker::Shared;
+use crate::worker::handle::Question;
+use crate::worker::handle::Row;
+use crate::worker::handle::read_of_task;
 use client::{Client, Consumer, ConsumerOptions, OutOfRange, Producer, ProducerOptions, Start, ToSend};
 use std::collections::BTreeMap;
 use std::convert::Infallible;

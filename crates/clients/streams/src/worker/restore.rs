@@ -4,7 +4,7 @@
 use super::{Shared, Tasks, Worker, stopped};
 use crate::active_task::headers_of;
 use crate::error::Error;
-use crate::task_id::{TaskId};
+use crate::task_id::TaskId;
 use client::{Consumer, ConsumerOptions, Isolation, OutOfRange, PartitionRecords, Start};
 use std::collections::BTreeMap;
 use std::ops::ControlFlow;

@@ -6,9 +6,9 @@
 use super::place::Share;
 use super::{REBALANCE_TIMEOUT, Shared, Worker};
 use crate::error::Error;
-use crate::layout::{Layout};
-use crate::task_id::{TaskId};
+use crate::layout::Layout;
 use crate::options::{GroupProtocol, Options};
+use crate::task_id::TaskId;
 use client::{StreamsAssignment, StreamsMembership, StreamsMembershipOptions, StreamsTask};
 use protocol::messages::streams_group_heartbeat_request as wire;
 use std::borrow::Cow;

@@ -6,8 +6,8 @@
 
 use crate::pool::{BUFFER_BYTES, Pool};
 use crate::request_memory::{Grant, Share};
-use crate::transport::tls::{Below, KernelTls};
 use crate::transport::Transport;
+use crate::transport::tls::{Below, KernelTls};
 use bytes::BufMut;
 use bytes::buf::Limit;
 use std::future::Future;

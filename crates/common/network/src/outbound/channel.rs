@@ -10,7 +10,7 @@ mod task;
 mod versions;
 
 use crate::outbound::channel::task::{Command, Notify, State, Task};
-use crate::outbound::client_security::{ClientSecurity};
+use crate::outbound::client_security::ClientSecurity;
 use crate::outbound::peers::{Address, Peers};
 use crate::transport::Transport;
 pub use on_behalf::OnBehalfOf;

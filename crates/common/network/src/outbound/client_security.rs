@@ -1,9 +1,9 @@
 //! How a client protects its connections and shows who it is: Kafka's `security.protocol`, `ssl.*` and `sasl.*`.
 
-use crate::outbound::channel::{Channel, ChannelError};
 use crate::http_client::{Form, fetch_from_provider};
-use crate::transport::tls::{TlsClient, TlsSettings};
+use crate::outbound::channel::{Channel, ChannelError};
 use crate::transport::Transport;
+use crate::transport::tls::{TlsClient, TlsSettings};
 use arc_swap::ArcSwap;
 use auth::{ClientLogin, Credentials, Mechanism, Secret, login_module};
 use base64::Engine;

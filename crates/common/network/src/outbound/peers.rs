@@ -5,7 +5,7 @@
 //! connections end, and a new one is refused.
 
 use crate::outbound::channel::{Channel, ChannelError, ChannelOptions, Encoded, ResponseBody};
-use crate::outbound::client_security::{ClientSecurity};
+use crate::outbound::client_security::ClientSecurity;
 use parking_lot::Mutex;
 use protocol::wire::{Decode, Encode, EncodeError, Reader, Request, Writer};
 use protocol::{ApiKey, frame};

@@ -1,7 +1,7 @@
 //! Walking records without keeping them: over a slice, or over a decompressed stream through a small window.
 
+use crate::batch::records::Fields;
 use crate::compress::{CompressError, Reader};
-use crate::batch::records::{Fields};
 use crate::varint::{get_i32, get_i64};
 
 /// The window over a stream; the longest varint always fits.

@@ -4,8 +4,8 @@
 //! its rows, records first. Equal levels take next to nothing, as those of partitions that are read to their end.
 
 use super::{MINUTE_MS, Record};
-use crate::trend::{Measure};
 use crate::level;
+use crate::trend::Measure;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::Timestamp;

@@ -1,6 +1,6 @@
 use super::{Chunk, GroupHistory, Kind, MINUTE_MS, Record, forget, series};
-use crate::trend::{Measure};
 use crate::count::{Count, Log, count};
+use crate::trend::Measure;
 use crate::walk::Readable;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Series out of chunks, for people and programs that look at a history.
 
 use super::{Chunk, Kind, MINUTE_MS};
-use crate::trend::{Measure};
+use crate::trend::Measure;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 

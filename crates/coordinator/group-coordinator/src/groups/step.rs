@@ -1,8 +1,8 @@
 //! A step of a group whose state is kept as records: what it needs besides the group, whatever kind the group is of.
 
 use crate::Activity;
-use crate::groups::consumer::{TopicHashes};
 use crate::group_id::GroupId;
+use crate::groups::consumer::TopicHashes;
 use crate::groups::{Group, Groups, Timer};
 use crate::journal::Journal;
 use crate::record::Record;

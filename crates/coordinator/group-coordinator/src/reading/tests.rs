@@ -1,9 +1,9 @@
 use super::ReadTopic;
-use crate::groups::consumer::tests_support::{image};
+use crate::Settings;
+use crate::groups::consumer::tests_support::image;
+use crate::groups::streams;
 use crate::groups::streams::tests_support::{at_once, has};
 use crate::testing::{World, beats, first_beat};
-use crate::{Settings};
-use crate::groups::{streams};
 use std::collections::BTreeMap;
 use types::{ErrorCode, Uuid};
 

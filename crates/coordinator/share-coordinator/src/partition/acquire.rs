@@ -196,16 +196,16 @@ impl SharePartition {
                 if end - first + 1 > wish.batch_size {
                     for batch in log.iter().take_while(|batch| batch.first <= end) {
                         if batch.first - from >= wish.batch_size {
-                            self.hold_new(taking, (from, batch.first - 1), batch.first - 1);
+                            self.hold_new(taking, from, batch.first - 1, batch.first - 1);
                             from = batch.first;
                         }
                     }
                 }
-                self.hold_new(taking, (from, end), end);
+                self.hold_new(taking, from, end, end);
             }
             AcquireMode::RecordLimit => {
                 let held_to = end.min(first + taking.left - 1);
-                self.hold_new(taking, (first, end), held_to);
+                self.hold_new(taking, first, end, held_to);
             }
         }
         self.next = self.next.max(end + 1);
@@ -213,7 +213,7 @@ impl SharePartition {
     }
 
     /// Holds records up to `held_to`; those after it were read with them and are free.
-    fn hold_new(&mut self, taking: &mut Taking<'_>, (first, last): (i64, i64), held_to: i64) {
+    fn hold_new(&mut self, taking: &mut Taking<'_>, first: i64, last: i64, held_to: i64) {
         let taken_with = (first, last);
         let held = Run { last: held_to, count: 1, state: State::Held(taking.lock.clone()), taken_with };
         self.runs.insert(first, held);

@@ -80,7 +80,7 @@ impl Script for Producers {
                     if rng.below(4) > 0 {
                         self.markers.remove(at);
                     }
-                    machine.on_markers_written(now, &markers.id, markers.transaction, (&told, &failed), effects);
+                    machine.on_markers_written(now, &markers.id, markers.transaction, &told, &failed, effects);
                 }
                 effects.reply(ticket, Ok(Reply::NeedsProducerId));
             }

@@ -1,6 +1,6 @@
 //! Decimals: a whole number in two's complement, the highest byte first, of which the last digits are a fraction.
 
-use crate::parsing::{Invalid};
+use crate::parsing::Invalid;
 
 /// Longer ones are no decimals that anybody uses, and would take long to turn into digits: these have 308.
 const BYTES_MAX: usize = 128;

@@ -3,7 +3,7 @@
 //! The bytes come from outside: a length is checked against what is left, nesting and the number of values are bounded.
 
 use super::{Body, DEPTH_MAX, Kind, Node, Schema, Value};
-use crate::parsing::{Invalid};
+use crate::parsing::Invalid;
 
 /// Items of no size, such as nulls, are cheap to claim. So many values more than bytes are believed.
 const EMPTY_VALUES_MAX: usize = 64 * 1024;

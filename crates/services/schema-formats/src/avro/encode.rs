@@ -3,7 +3,7 @@
 
 use super::logical::Logical;
 use super::{Body, DEPTH_MAX, Form, Kind, Node, Schema};
-use crate::parsing::{Invalid};
+use crate::parsing::Invalid;
 use serde_json::Value as Json;
 
 /// Defaults that contain themselves, and unions of types that are alike, could be tried without end.

@@ -1,7 +1,7 @@
 //! Times, dates, decimals and UUIDs: the number or the bytes that carry one mean nothing without its unit or scale.
 
 use super::{Body, Kind, Node, Schema, Value, decimal};
-use crate::parsing::{Invalid};
+use crate::parsing::Invalid;
 use jiff::SignedDuration;
 use jiff::civil::{Date, DateTime, Time};
 use jiff::fmt::temporal::Pieces;

@@ -7,7 +7,7 @@
 use super::compatibility::is_named_alike;
 use super::logical::Logical;
 use super::{Body, Field, Kind, Node, Schema, Value};
-use crate::parsing::{Invalid};
+use crate::parsing::Invalid;
 use std::cell::Cell;
 
 /// A value inside several unions is tried under each branch of each.

@@ -64,7 +64,7 @@ impl<'a> Check<'a> {
         match (new, old) {
             (Shape::Any, _) | (_, Shape::Never) => {}
             (Shape::Combined(reader, new), Shape::Combined(writer, old)) => {
-                self.combinations((*reader, new), (*writer, old), path);
+                self.combinations(*reader, new, *writer, old, path);
             }
             (Shape::Combined(how, parts), old) => self.split_up(*how, parts, old, path),
             (new, Shape::Combined(how, parts)) => self.merged(new, *how, parts, path),
@@ -149,8 +149,10 @@ impl<'a> Check<'a> {
 
     fn combinations(
         &mut self,
-        (reader, new): (Combination, &[Part<'a>]),
-        (writer, old): (Combination, &[Part<'a>]),
+        reader: Combination,
+        new: &[Part<'a>],
+        writer: Combination,
+        old: &[Part<'a>],
         path: &str,
     ) {
         // A value that fits one of the branches, or all of them, fits any of them. No other change is sure to hold.

@@ -1,7 +1,7 @@
 //! One schema of a document in the shape in which it is compared: a single type, a list of values, or a combination.
 
 use super::Schema;
-use crate::parsing::{Invalid};
+use crate::parsing::Invalid;
 use crate::text::decoded;
 use serde_json::{Map, Value as Json};
 

@@ -38,7 +38,7 @@ pub(super) fn print(file: &FileDescriptorProto) -> String {
         head.push_str(&format!("package {package};\n"));
     }
     let options = option_lines(file.options.as_ref(), "google.protobuf.FileOptions", |o| &o.uninterpreted_option);
-    let types = printer.types(&[], (&file.message_type, tag::FILE_MESSAGE), (&file.enum_type, tag::FILE_ENUM));
+    let types = printer.types(&[], &file.message_type, tag::FILE_MESSAGE, &file.enum_type, tag::FILE_ENUM);
     let services = file.service.iter().enumerate();
     let services =
         services.map(|(index, service)| printer.service(service, &[tag::FILE_SERVICE, index as i32])).collect();
@@ -69,8 +69,10 @@ impl Printer<'_> {
     fn types(
         &self,
         path: &[i32],
-        (messages, message_tag): (&[DescriptorProto], i32),
-        (enums, enum_tag): (&[EnumDescriptorProto], i32),
+        messages: &[DescriptorProto],
+        message_tag: i32,
+        enums: &[EnumDescriptorProto],
+        enum_tag: i32,
     ) -> String {
         let at = |tag: i32, index: usize| [path, &[tag, index as i32]].concat();
         let mut types = Vec::new();
@@ -113,7 +115,7 @@ impl Printer<'_> {
             .iter()
             .map(|range| format!("extensions {};\n", numbers(range.start(), range.end())))
             .collect();
-        let types = self.types(path, (&message.nested_type, tag::NESTED), (&message.enum_type, tag::ENUM));
+        let types = self.types(path, &message.nested_type, tag::NESTED, &message.enum_type, tag::ENUM);
         let reserved = reserved(
             message.reserved_range.iter().map(|range| numbers(range.start(), range.end())).collect(),
             &message.reserved_name,

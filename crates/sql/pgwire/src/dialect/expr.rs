@@ -134,10 +134,10 @@ impl Compiler<'_> {
                 }))
             }
             Expr::Like { negated, expr, pattern, escape_char, .. } => {
-                self.like(expr, pattern, escape_char.as_deref(), (*negated, false), scope)
+                self.like(expr, pattern, escape_char.as_deref(), *negated, false, scope)
             }
             Expr::ILike { negated, expr, pattern, escape_char, .. } => {
-                self.like(expr, pattern, escape_char.as_deref(), (*negated, true), scope)
+                self.like(expr, pattern, escape_char.as_deref(), *negated, true, scope)
             }
             Expr::In { expr, target, negated, .. } => self.is_in(expr, target, *negated, scope),
             Expr::AnyOp { left, compare_op, right, .. } => self.any(left, compare_op, right, false, scope),
@@ -363,7 +363,8 @@ impl Compiler<'_> {
         expr: &Expr,
         pattern: &Expr,
         escape: Option<&Expr>,
-        (negated, ignores_case): (bool, bool),
+        negated: bool,
+        ignores_case: bool,
         scope: &Scope<'_>,
     ) -> Result<Code> {
         let (value, pattern) = (self.expr(expr, scope)?, self.expr(pattern, scope)?);

@@ -4,7 +4,7 @@ use super::functions::items;
 use super::names::{last_name, schema_of};
 use super::select::{COLUMNS_MAX, Common, Compiler, ROWS_MAX, Scope, condition, name_of};
 use super::{Code, Data, Env, Named, Node, Result, Row, Rows, RunRows, refuse, unsupported};
-use crate::catalog::{Scan};
+use crate::catalog::Scan;
 use crate::datum::{Datum, order};
 use crate::types::Kind;
 use sqlparser::ast::{

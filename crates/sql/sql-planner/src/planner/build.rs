@@ -358,7 +358,7 @@ impl Builder<'_> {
                 };
                 match &group.window {
                     None => Results::Flow(Flow::Rows(results(groups.aggregate(start, add, store), plan, group))),
-                    Some(_) => Results::Windows(results(windows(&groups, group, (start, add), store), plan, group)),
+                    Some(_) => Results::Windows(results(windows(&groups, group, start, add, store), plan, group)),
                 }
             }
         }
@@ -371,10 +371,8 @@ const GRACE: Duration = Duration::from_secs(24 * 3600);
 fn windows(
     groups: &KGroupedStream<Key, Option<Row>>,
     group: &Group,
-    (start, add): (
-        impl Fn() -> Row + Send + Sync + 'static,
-        impl Fn(&Key, &Option<Row>, Row) -> Row + Send + Sync + 'static,
-    ),
+    start: impl Fn() -> Row + Send + Sync + 'static,
+    add: impl Fn(&Key, &Option<Row>, Row) -> Row + Send + Sync + 'static,
     store: String,
 ) -> KTable<Windowed<Key>, Row> {
     let window = group.window.as_ref().expect("the caller has looked");

@@ -1,19 +1,19 @@
 //! The streams, tables, types and settings that statements know, and what statements do.
 
 use crate::ast::{Assert, ColumnOf, Create, From, Item, Kind as Written, Role, Select, Statement, Steer};
-use crate::names::{Name};
 use crate::compile::{Compiler, OwnTypes, nearest};
 use crate::error::{Refused, Result, refuse};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Registry, Schemas};
 use crate::lexer::{Kind as TokenKind, substitute, tokens};
+use crate::names::Name;
 use crate::parser::Parser;
 use crate::planner::plan::{Plan, plan};
 use crate::planner::query::{Answer, Open, Persistent};
-use crate::planner::relation::{Sources};
+use crate::planner::relation::Sources;
 use crate::source::{Defaults, Options, PSEUDO, Source, create, declared, of_role};
-use crate::types::{quoted};
 use crate::types::Type;
+use crate::types::quoted;
 use crate::value::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -6,7 +6,7 @@ use crate::compile::{Calls, Column, Compiler, OwnTypes, Part};
 use crate::error::{Refused, Result, refuse};
 use crate::expr::{Clock, Expr, Kind};
 use crate::formats::{Format, Layout};
-use crate::planner::reader::{Keys};
+use crate::planner::reader::Keys;
 use crate::planner::relation::{Relation, Sources};
 use crate::source::{PSEUDO, Windowing};
 use crate::types::Type;
@@ -132,7 +132,7 @@ fn plan_over(relation: Relation, sources: &dyn Sources, select: &Select, keeps: 
     let filter = filter.as_ref().map(|filter| compiler.condition(filter)).transpose()?;
     let partition = partition(&mut compiler, &relation, select)?;
     if is_grouped {
-        return grouped(sources, select, (relation, filter), items, keeps);
+        return grouped(sources, select, relation, filter, items, keeps);
     }
     if let Some(window) = &select.window {
         return refuse(window.at, "windows are for groups; write GROUP BY, too");

@@ -1,11 +1,11 @@
 //! Queries that can run: those that write a topic, and those that somebody waits for.
 
 use crate::ast::{Kind as Written, Select};
-use crate::planner::build::{Bounded, End, Key, build, with_window};
-use crate::planner::catalog::{Catalog};
 use crate::error::Refused;
 use crate::expr::Expr;
 use crate::formats::Layout;
+use crate::planner::build::{Bounded, End, Key, build, with_window};
+use crate::planner::catalog::Catalog;
 use crate::planner::plan::{Plan, empty_row};
 use crate::planner::reader::{Keys, time_of, without_window};
 use crate::source::{Source, TimeColumn, Windowing};
@@ -36,7 +36,8 @@ pub struct Persistent {
 
 impl Persistent {
     pub(crate) fn new(
-        (kind, statement): (&'static str, &str),
+        kind: &'static str,
+        statement: &str,
         plan: Plan,
         into: Arc<Source>,
         writer: Writer,
@@ -472,7 +473,8 @@ mod tests {
             "CREATE TABLE o AS SELECT n FROM t UNION ALL SELECT k FROM t",
         ];
         let found = layouts.map(layout).concat();
-        let is_same = found.trim_end().lines().map(str::trim_end).eq(include_str!("../../testdata/layouts.txt").lines());
+        let is_same =
+            found.trim_end().lines().map(str::trim_end).eq(include_str!("../../testdata/layouts.txt").lines());
         assert!(is_same, "the layouts are now:\n{found}");
     }
 

@@ -1,11 +1,11 @@
 //! Records of topics as rows.
 
-use crate::planner::build::{Key};
 use crate::expr::Expr;
 use crate::formats::{Format, Layout};
-use crate::planner::local::{OFFSET_BITS};
-use crate::planner::plan::{empty_row};
-use crate::planner::relation::{Relation};
+use crate::planner::build::Key;
+use crate::planner::local::OFFSET_BITS;
+use crate::planner::plan::empty_row;
+use crate::planner::relation::Relation;
 use crate::source::{PSEUDO, Source, TimeColumn, Windowing};
 use crate::types::Type;
 use crate::value::{Row, Value};

@@ -5,7 +5,7 @@ use crate::compile::{Column, OwnTypes, Part};
 use crate::error::{Refused, Result, refuse};
 use crate::expr::{Clock, Expr};
 use crate::formats::{Format, Layout};
-use crate::planner::plan::{Plan};
+use crate::planner::plan::Plan;
 use crate::source::{PSEUDO, Source, Windowing};
 use conditions::{Conditions, all_of};
 use std::sync::Arc;

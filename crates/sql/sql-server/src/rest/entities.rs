@@ -4,7 +4,7 @@ use crate::error::Error;
 use crate::kept::KeptQuery;
 use crate::running::{State, no_query};
 use crate::session::Session;
-use crate::shared::{Changed};
+use crate::shared::Changed;
 use client::Admin;
 use serde_json::{Map, Value as Json, json};
 use sql_planner::{About, Outcome, Source, Type};

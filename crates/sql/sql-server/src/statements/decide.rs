@@ -1,6 +1,5 @@
 //! The changes that a statement makes, by all that was decided before.
 
-use crate::shared::{Ask, Changed};
 use super::{Failed, Statements};
 use crate::error::Error;
 use crate::kept::{Beginning, Kept, KeptQuery, Record, changes};
@@ -8,6 +7,7 @@ use crate::permissions::{Permissions, User};
 use crate::registered::Registrar;
 use crate::running::no_query;
 use crate::session;
+use crate::shared::{Ask, Changed};
 use crate::topics::Topics;
 use authorizer::{Operation, Resource};
 use sql_planner::{Catalog, Outcome, Persistent, Steer};
@@ -68,10 +68,10 @@ impl Statements {
                 self.begin(kept, &catalog, (&statement, author), (query, number), records)?
             }
             Outcome::Steer { what, query } => steer(kept, *what, query.as_deref(), number)?,
-            Outcome::Done(text) => without(kept, &before, records, (number, text.clone()), None)?,
+            Outcome::Done(text) => without(kept, &before, records, number, text.clone(), None)?,
             Outcome::DeleteTopic(topic) => {
                 let text = format!("the topic {topic} is deleted");
-                without(kept, &before, records, (number, text), Some(topic.clone()))?
+                without(kept, &before, records, number, text, Some(topic.clone()))?
             }
             _ => return Err(Failed::Refused(Error::said("this statement changes nothing"))),
         };
@@ -195,7 +195,8 @@ fn without(
     kept: &Kept,
     before: &Catalog,
     mut records: Vec<Record>,
-    (number, text): (i64, String),
+    number: i64,
+    text: String,
     topic_gone: Option<String>,
 ) -> Result<Decision, Failed> {
     let mut command = "catalog/-/change".to_owned();

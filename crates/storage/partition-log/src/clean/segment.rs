@@ -2,11 +2,11 @@
 
 use super::Pace;
 use crate::TxnEntry;
+use crate::clean::CLEANED;
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::folder::Folder;
 use crate::index::{IndexEntry, OffsetEntry, TimeEntry};
-use crate::clean::{CLEANED};
 use record::BatchHeader;
 use std::path::PathBuf;
 use std::sync::Arc;

@@ -4,8 +4,8 @@
 //! Names change in the order that `swap` understands, and Apache Kafka too: whatever a crash leaves, either the old
 //! segments count or the new one does.
 
-use crate::clean::{CLEANED};
 use super::{Log, SWAP};
+use crate::clean::CLEANED;
 use crate::clean::{CleanedSegment, CleaningPlan, LastOf, SUFFIXES, Source};
 use crate::deletion::{Deletion, GivenUp};
 use crate::error::{DiskError, ReadError};

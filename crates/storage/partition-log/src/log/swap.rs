@@ -6,8 +6,8 @@
 //! no new file counts yet. A `.swap` without one says that the new segment is whole, and may be the only copy. As
 //! Kafka's `LogLoader` does, the former are removed, and the latter take their place.
 
-use crate::clean::{CLEANED};
 use super::corrupt;
+use crate::clean::CLEANED;
 use crate::disk::{Disk, OpenMode};
 use crate::error::{DiskError, LogError};
 use crate::file_names::offset_of_file;

@@ -1,5 +1,5 @@
 use super::{Log, LogOptions, Recovery};
-use crate::log_config::{LogConfig};
+use crate::log_config::LogConfig;
 use crate::{AppendError, Disk, FaultyMemDisk, LogError, OpenMode, ReadError, SyncTicket, commit};
 use proptest::prelude::*;
 use record::{BatchBuilder, BatchOptions, Batches, NewRecord, ValidBatch};

@@ -235,11 +235,11 @@ impl Sharer {
             ..ShareAcknowledgeRequest::default()
         };
         *epoch += 1;
-        cx.model.shares.say(*key, (first, middle), said != RELEASE);
+        cx.model.shares.say(*key, first, middle, said != RELEASE);
         self.wire.send(cx, 2, &request, Sent::Acknowledge(*key, (first, middle), said));
     }
 
-    fn acknowledged(&mut self, cx: &mut Cx<'_>, (key, range, said): (Key, (i64, i64), i8), frame: &[u8], version: i16) {
+    fn acknowledged(&mut self, cx: &mut Cx<'_>, key: Key, range: (i64, i64), said: i8, frame: &[u8], version: i16) {
         let answer = match decode::<ShareAcknowledgeRequest<'_>>(frame, version) {
             Ok(answer) => answer,
             Err(what) => return cx.model.breach(what),
@@ -308,7 +308,7 @@ impl Client for Sharer {
         match sent {
             Sent::Heartbeat => self.beaten(cx, frame, version),
             Sent::Fetch(key, asked) => self.fetched(cx, key, asked, frame, version),
-            Sent::Acknowledge(key, range, said) => self.acknowledged(cx, (key, range, said), frame, version),
+            Sent::Acknowledge(key, range, said) => self.acknowledged(cx, key, range, said, frame, version),
         }
     }
 

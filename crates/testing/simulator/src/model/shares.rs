@@ -81,7 +81,7 @@ impl Shares {
     }
 
     /// A member says what became of records; `is_done` unless others are to have them.
-    pub(crate) fn say(&mut self, key: Key, (first, last): (i64, i64), is_done: bool) {
+    pub(crate) fn say(&mut self, key: Key, first: i64, last: i64, is_done: bool) {
         for (_, record) in self.records.range_mut((key, first)..=(key, last)) {
             record.hold = None;
             record.may_be_done |= is_done;

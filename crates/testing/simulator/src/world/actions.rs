@@ -2,10 +2,10 @@
 
 use super::{ORPHANS_MAX, World};
 use crate::clients::{Client, Cx};
-use crate::options::{MOVER};
 use crate::link::Link;
 use crate::machine::Stage;
-use crate::machine::peers::{Hop};
+use crate::machine::peers::Hop;
+use crate::options::MOVER;
 use crate::routes::Routes;
 use types::Clock;
 

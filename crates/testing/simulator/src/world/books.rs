@@ -1,9 +1,9 @@
 //! The ledger: a compacted topic that is written in transactions. It is made at the beginning, and at the end each of
 //! its keys must hold what was committed last.
 
-use crate::topics::{LEDGER};
 use super::World;
 use crate::clients::{BOOKKEEPERS, committed, committed_fetch};
+use crate::topics::LEDGER;
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;

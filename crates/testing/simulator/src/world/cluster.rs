@@ -2,10 +2,10 @@
 //! must hold in the end for all of them together.
 
 use super::World;
-use crate::clients::{ADMIN};
-use crate::options::{MOVER};
+use crate::clients::ADMIN;
 use crate::machine::Machine;
 use crate::model::{Branch, Key};
+use crate::options::MOVER;
 use network::{Address, Outbound};
 use protocol::ApiKey;
 use protocol::frame;

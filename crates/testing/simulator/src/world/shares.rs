@@ -1,8 +1,8 @@
 //! The share group: it begins with the first record of its topic.
 
 use super::World;
-use crate::clients::{SHARE_GROUP};
-use crate::options::{SHARERS};
+use crate::clients::SHARE_GROUP;
+use crate::options::SHARERS;
 use protocol::messages::incremental_alter_configs_request::{
     AlterConfigsResource, AlterableConfig, IncrementalAlterConfigsRequest,
 };

@@ -1,10 +1,10 @@
 //! Tiered storage in a run: what its topics are made with, and a day after its end, in which everything goes that
 //! nobody needs.
 
-use crate::topics::{tiered_configs};
 use super::World;
 use crate::clients::STATIC_TOPICS;
 use crate::controls::Control;
+use crate::topics::tiered_configs;
 use partition_log::Disk;
 use remote_log::SegmentState;
 use remote_log::layout::{SUFFIXES, object_key};

@@ -29,7 +29,7 @@ pub(crate) fn handle_legacy(broker: &Arc<Broker>, caller: &Caller, request: Alte
         let values = || asked.configs.iter().filter_map(|config| Some((&*config.name, config.value.as_deref()?)));
         let refusal = denied_by(caller, asked.resource_type, &asked.resource_name)
             .or_else(|| check_dead_letter_topic(caller, asked.resource_type, values()).err())
-            .or_else(|| connections::check(broker, (asked.resource_type, &asked.resource_name), &mut values()).err());
+            .or_else(|| connections::check(broker, asked.resource_type, &asked.resource_name, &mut values()).err());
         let is_allowed = refusal.is_none();
         denied.extend(refusal.map(|refusal| alter_configs_response::AlterConfigsResourceResponse {
             error_code: refusal.code.code(),

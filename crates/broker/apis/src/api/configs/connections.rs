@@ -23,7 +23,8 @@ const APPEND: i8 = 2;
 /// Checks the values that a resource is to have, if it is this broker.
 pub(super) fn check(
     broker: &Broker,
-    (kind, name): (i8, &str),
+    kind: i8,
+    name: &str,
     values: &mut dyn Iterator<Item = (&str, &str)>,
 ) -> Result<(), Refusal> {
     if kind != resource::BROKER || name != broker.context.node_id.to_string() {

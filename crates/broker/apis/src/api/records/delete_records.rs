@@ -42,7 +42,7 @@ pub(crate) fn handle(manager: &Arc<ReplicaManager>, caller: &Caller, request: De
         let (mut response, wanted) = want_starts(&manager, &caller, &request, &commits);
         if !wanted.is_empty() {
             let time = Duration::from_millis(u64::try_from(request.timeout_ms).unwrap_or(0));
-            let deleted = keep_starts(&manager, wanted, &mut response, (caller.timers(), time)).await;
+            let deleted = keep_starts(&manager, wanted, &mut response, caller.timers(), time).await;
             changes::log(&caller, &changes::capped(deleted.into_iter()));
         }
         caller.later(&response)
@@ -85,7 +85,7 @@ fn want_starts(
                 low_watermark: -1,
                 ..DeleteRecordsPartitionResult::default()
             };
-            match want_start(manager, caller, commits, &topic.name, (asked.partition_index, asked.offset)) {
+            match want_start(manager, caller, commits, &topic.name, asked.partition_index, asked.offset) {
                 Ok((partition, start)) => {
                     wanted.push(Wanted { partition, start, topic: response.topics.len(), index: partitions.len() });
                     partitions.push(blank);
@@ -110,7 +110,8 @@ async fn keep_starts(
     manager: &ReplicaManager,
     wanted: Vec<Wanted>,
     response: &mut DeleteRecordsResponse<'static>,
-    (timers, time): (&Timers, Duration),
+    timers: &Timers,
+    time: Duration,
 ) -> Vec<String> {
     let codes = keep_own_starts(manager, &wanted).await;
     let signal = Arc::new(Signal::default());
@@ -178,7 +179,8 @@ fn want_start(
     caller: &Caller,
     commits: &Commits,
     topic: &str,
-    (index, offset): (i32, i64),
+    index: i32,
+    offset: i64,
 ) -> Result<(Arc<Partition>, Offset), Refusal> {
     caller.check(Operation::Delete, Resource::topic(topic))?;
     let partition = manager.partition_by_name(topic, index)?;

@@ -131,7 +131,7 @@ fn begin(
     let epoch = request.share_session_epoch;
     let has_said = request.topics.iter().flat_map(|topic| &topic.partitions);
     let has_said = has_said.into_iter().any(|partition| !partition.acknowledgement_batches.is_empty());
-    let places = places(broker, cx, request, (&group, &member), has_said)?;
+    let places = places(broker, cx, request, &group, &member, has_said)?;
     let image = broker.context.image();
     let settling = has_said.then(|| {
         let is_renewal = request.is_renew_ack;
@@ -180,7 +180,8 @@ fn places(
     broker: &Arc<Broker>,
     cx: &mut ConnContext<Session>,
     request: &ShareFetchRequest<'_>,
-    (group, member): (&Arc<str>, &Arc<str>),
+    group: &Arc<str>,
+    member: &Arc<str>,
     has_said: bool,
 ) -> Result<Vec<Place>, Refusal> {
     let named = request

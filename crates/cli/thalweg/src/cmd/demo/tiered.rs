@@ -34,7 +34,7 @@ pub(super) fn run(plan: &Plan, store: &Path) -> Result<(), Failure> {
     let left = cli_common::runtime::block_on(wait_for_the_store(plan))?;
     let began = Instant::now();
     let read = rides::read_again(plan, &report)?;
-    tell(&report, (store, left), read, began.elapsed())
+    tell(&report, store, left, read, began.elapsed())
 }
 
 /// Waits until the disk holds no more of the topic than it has to, and says how much that is.
@@ -59,7 +59,7 @@ async fn wait_for_the_store(plan: &Plan) -> Result<i64, Failure> {
     }
 }
 
-fn tell(report: &Report, (store, left): (&Path, i64), read: u64, took: Duration) -> Result<(), Failure> {
+fn tell(report: &Report, store: &Path, left: i64, read: u64, took: Duration) -> Result<(), Failure> {
     let say = |what: &str, text: String| line(format_args!("{what:<10} {text}"));
     say("sent", format!("{} rides, {}", grouped(report.records), size(report.bytes)))?;
     say("tiered", format!("{} are left on the disk; the rest is in {}", size(left.unsigned_abs()), store.display()))?;

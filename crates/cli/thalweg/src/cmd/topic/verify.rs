@@ -25,7 +25,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], format: Format) -> Resu
             for (node, comparison) in admin.compare_replicas(topic, partition).await? {
                 compared += 1;
                 different += u32::from(matches!(comparison, Comparison::Differs(_)));
-                tell((&topic.name, partition.partition, node), comparison, format)?;
+                tell(&topic.name, partition.partition, node, comparison, format)?;
             }
         }
     }
@@ -47,7 +47,7 @@ async fn is_compacted(admin: &Admin, topic: &TopicMetadata) -> Result<bool, Fail
     Ok(policy.is_some_and(|policy| policy.contains("compact")))
 }
 
-fn tell((topic, partition, node): (&str, i32, i32), comparison: Comparison, format: Format) -> Result<(), Failure> {
+fn tell(topic: &str, partition: i32, node: i32, comparison: Comparison, format: Format) -> Result<(), Failure> {
     let (state, offset) = match comparison {
         Comparison::Same => ("same", None),
         Comparison::Behind(offset) => ("behind", Some(offset)),

@@ -5,8 +5,8 @@
 use super::super::Admin;
 use super::Place;
 use crate::consumer::{Consumer, ConsumerOptions, EARLIEST, LATEST, OutOfRange, Start};
-use crate::fetch_types::{Isolation};
 use crate::error::Error;
+use crate::fetch_types::Isolation;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use types::ErrorCode;

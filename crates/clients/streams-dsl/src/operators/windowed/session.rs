@@ -1,11 +1,11 @@
 //! Sessions: a record joins all of its key's sessions that are within the gap. They go, and the merged one comes.
 
-use crate::runtime::context::{Context, NextChange, OnRecord, Outcome};
 use crate::datum::{Datum, Key, Value};
+use crate::operators::windowed::Parts;
 use crate::record::{Change, Headers, Record};
+use crate::runtime::context::{Context, NextChange, OnRecord, Outcome};
 use crate::runtime::state::{parts, unreadable};
 use crate::window::{EmitStrategy, SessionWindows, Windowed};
-use crate::operators::windowed::{Parts};
 use std::sync::Arc;
 use types::Timestamp;
 

@@ -4,13 +4,13 @@
 //! So a record changes the windows that have it, and makes up to three: its own, the one after it, and the one after
 //! the record before it, which was empty until now.
 
-use crate::runtime::context::{Context, NextChange, OnRecord, Outcome};
 use crate::datum::{Datum, Key, Value};
-use crate::record::{Change, Record};
-use crate::runtime::state::{parts, timed};
-use crate::fault::{Fault};
-use crate::window::{EmitStrategy, SlidingWindows, Windowed};
+use crate::fault::Fault;
 use crate::operators::windowed::{NUMBER, Parts, Update};
+use crate::record::{Change, Record};
+use crate::runtime::context::{Context, NextChange, OnRecord, Outcome};
+use crate::runtime::state::{parts, timed};
+use crate::window::{EmitStrategy, SlidingWindows, Windowed};
 use std::sync::Arc;
 use types::Timestamp;
 
@@ -145,7 +145,7 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
             return Ok(());
         }
         let update = Update { start, end, was };
-        self.parts.update(context, event.record, (event.key, event.row), &self.next, update)
+        self.parts.update(context, event.record, event.key, event.row, &self.next, update)
     }
 
     /// Tells of the windows that have closed, if they are told of once, and forgets what no one needs any more.
@@ -158,7 +158,7 @@ impl<K: Key, V: Value, A: Datum> Sliding<K, V, A> {
         let untold = |told: i64| (told - size).max(0);
         let told = context.clocks[parts.told];
         if told < closed && closed > size {
-            parts.tell_closed(context, &self.next, (untold(told), closed - size - 1), size)?;
+            parts.tell_closed(context, &self.next, untold(told), closed - size - 1, size)?;
             context.advance(parts.told, Timestamp(closed));
         }
         parts.rows.forget(context, untold(context.clocks[parts.told]));

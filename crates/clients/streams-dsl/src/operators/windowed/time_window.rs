@@ -1,11 +1,11 @@
 //! Tumbling and hopping windows: they begin at fixed times.
 
-use crate::runtime::context::{Context, NextChange, OnRecord, Outcome};
 use crate::datum::{Datum, Key, Value};
-use crate::record::Record;
-use crate::runtime::state::{timed};
-use crate::window::{EmitStrategy, TimeWindows, Windowed};
 use crate::operators::windowed::{NUMBER, Parts, Update};
+use crate::record::Record;
+use crate::runtime::context::{Context, NextChange, OnRecord, Outcome};
+use crate::runtime::state::timed;
+use crate::window::{EmitStrategy, TimeWindows, Windowed};
 use std::sync::Arc;
 use types::Timestamp;
 
@@ -31,7 +31,7 @@ impl<K: Key, V: Value, A: Datum> OnRecord<K, V> for Aligned<K, V, A> {
             }
             let was = parts.rows.get(context, &row, start, NUMBER).map(|row| timed(&row)).transpose()?;
             let update = Update { start, end: start + size_ms, was };
-            parts.update(context, record, (key, &row), &self.next, update)?;
+            parts.update(context, record, key, &row, &self.next, update)?;
         }
         self.close(context, closed)
     }
@@ -48,7 +48,7 @@ impl<K: Key, V: Value, A: Datum> Aligned<K, V, A> {
         let told = context.clocks[parts.told];
         let untold = |told: i64| if told < 0 { 0 } else { (told - size_ms).max(0) + 1 };
         if told < closed && closed >= size_ms {
-            parts.tell_closed(context, &self.next, (untold(told), closed - size_ms), size_ms)?;
+            parts.tell_closed(context, &self.next, untold(told), closed - size_ms, size_ms)?;
             context.advance(parts.told, Timestamp(closed));
         }
         parts.rows.forget(context, untold(context.clocks[parts.told]));

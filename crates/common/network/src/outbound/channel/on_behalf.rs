@@ -5,7 +5,7 @@
 //! the connection as that user at the user's address. See [`IDENTITY`].
 
 use super::{Channel, ChannelError, ChannelOptions};
-use crate::outbound::client_security::{ClientSecurity};
+use crate::outbound::client_security::ClientSecurity;
 use protocol::extension::IDENTITY;
 use protocol::messages::api_versions_request::ApiVersionsRequest;
 use protocol::wire::UnknownTags;

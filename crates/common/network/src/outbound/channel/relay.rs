@@ -1,7 +1,7 @@
 //! A channel whose requests go by [`Peers`] instead of a socket, so that a client can live in a simulation.
 
 use super::task::{Command, Notify, SIZE_BYTES, State};
-use crate::outbound::channel::{Encoded};
+use crate::outbound::channel::Encoded;
 use crate::outbound::peers::{Address, Outbound, PeerError, Peers};
 use protocol::wire::{Reader, Writer};
 use protocol::{ApiKey, frame};

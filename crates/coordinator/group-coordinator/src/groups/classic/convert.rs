@@ -4,8 +4,8 @@
 use super::rebalance::prepare_rebalance;
 use super::refused::{join_error, sync_error};
 use super::{CONSUMER_PROTOCOL_TYPE, ClassicGroup, Member, State, Step};
-use crate::groups::consumer::{self, ConsumerGroup};
 use crate::embedded;
+use crate::groups::consumer::{self, ConsumerGroup};
 use coordinator_core::{Effects, Now};
 use metadata::MetadataImage;
 use protocol::messages::consumer_protocol_assignment::{ConsumerProtocolAssignment, TopicPartition};

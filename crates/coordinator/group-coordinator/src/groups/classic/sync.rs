@@ -3,10 +3,10 @@
 use super::rebalance::prepare_rebalance;
 use super::refused::sync_error;
 use super::{ClassicGroup, State, Step};
+use crate::groups::consumer;
 use crate::groups::{Groups, Reply, RequestContext};
 use crate::record::RECORD_BYTES_MAX;
-use crate::groups::{consumer};
-use crate::{refuse};
+use crate::refuse;
 use coordinator_core::Effects;
 use protocol::messages::heartbeat_request::HeartbeatRequest;
 use protocol::messages::heartbeat_response::HeartbeatResponse;

@@ -162,5 +162,5 @@ fn check_epoch(member: &Member, epoch: i32, owned: Option<&TopicPartitions>) -> 
             })
         })
     };
-    membership::check_epoch("consumer", epoch, (member.epoch, member.previous_epoch), has_only_its)
+    membership::check_epoch("consumer", epoch, member.epoch, member.previous_epoch, has_only_its)
 }

@@ -3,11 +3,11 @@
 
 use super::{ConsumerGroup, Member, MemberState, OwnedPartitions, TopicHashes, records};
 use crate::assignor::TopicPartitions;
-use crate::groups::classic::{ClassicGroup};
+use crate::embedded;
+use crate::groups::classic;
+use crate::groups::classic::ClassicGroup;
 use crate::record::{RECORD_BYTES_MAX, Record};
 use crate::settings::Settings;
-use crate::groups::{classic};
-use crate::{embedded};
 use metadata::MetadataImage;
 use protocol::messages::consumer_group_member_metadata_value::{ClassicMemberMetadata, ClassicProtocol};
 use std::borrow::Cow;

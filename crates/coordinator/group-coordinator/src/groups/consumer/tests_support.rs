@@ -1,6 +1,6 @@
 //! Small images, and the text of testdata/kafka-consumer.txt, for the tests of this folder.
 
-use crate::groups::consumer::{OwnedPartitions};
+use crate::groups::consumer::OwnedPartitions;
 use metadata::{Changes, MetadataImage};
 use protocol::messages::partition_record::PartitionRecord;
 use protocol::messages::register_broker_record::RegisterBrokerRecord;

@@ -2,8 +2,8 @@
 
 use super::{Activity, Census};
 use crate::Settings;
-use crate::groups::consumer::{LEAVE};
-use crate::groups::consumer::tests_support::{image};
+use crate::groups::consumer::LEAVE;
+use crate::groups::consumer::tests_support::image;
 use crate::testing::{World, beats, first_beat, joining};
 use types::ErrorCode;
 

@@ -2,8 +2,8 @@
 
 use super::tombstone;
 use crate::group_id::GroupId;
+use crate::groups::share::no_offsets;
 use crate::groups::{Group, Groups, Reply, RequestContext, Timer};
-use crate::groups::share::{no_offsets};
 use crate::{ClassicGroup, Record, refuse};
 use coordinator_core::{Effects, Now, Ticket, Transaction, TransactionEnd};
 use protocol::messages::offset_commit_key::OffsetCommitKey;

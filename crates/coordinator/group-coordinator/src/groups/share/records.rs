@@ -3,8 +3,8 @@
 use super::{Live, Member, ShareGroup, States};
 use crate::assignor::TopicPartitions;
 use crate::groups::Group;
+use crate::groups::step::KeptGroup;
 use crate::record::{Record, keys};
-use crate::groups::step::{KeptGroup};
 use protocol::messages as m;
 
 keys! {

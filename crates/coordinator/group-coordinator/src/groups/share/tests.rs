@@ -1,7 +1,7 @@
 //! Transcripts of the share protocol: what a member is told, and what is in the log of it.
 
 use super::*;
-use crate::groups::consumer::tests_support::{image};
+use crate::groups::consumer::tests_support::image;
 use crate::testing::World;
 use crate::{Reply, Settings};
 use protocol::messages::alter_share_group_offsets_request::{

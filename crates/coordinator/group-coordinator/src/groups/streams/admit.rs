@@ -256,5 +256,5 @@ pub(super) fn check_static<'a>(
 
 fn check_epoch(member: &Member, epoch: i32, owned: Option<&Tasks>) -> Result<(), Refusal> {
     let has_only_its = || owned.is_some_and(|owned| member.assigned.contains_all(owned));
-    membership::check_epoch("streams", epoch, (member.epoch, member.previous_epoch), has_only_its)
+    membership::check_epoch("streams", epoch, member.epoch, member.previous_epoch, has_only_its)
 }

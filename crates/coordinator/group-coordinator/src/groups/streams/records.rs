@@ -3,8 +3,8 @@
 use super::tasks::{Task, listed, read};
 use super::{LEAVE, Live, Member, StreamsGroup, Tasks};
 use crate::groups::Group;
+use crate::groups::step::KeptGroup;
 use crate::record::{Record, keys};
-use crate::groups::step::{KeptGroup};
 use protocol::messages as m;
 use protocol::messages::streams_group_target_assignment_member_value::TaskIds;
 use std::collections::BTreeSet;

@@ -23,7 +23,7 @@ fn items(object: &Object) -> Items<'_> {
 
 impl<'a> Check<'a> {
     pub(super) fn array(&mut self, new: (Place<'a>, &'a Object), old: (Place<'a>, &'a Object), path: &str) {
-        self.limits((ARRAY_LOWER, ARRAY_UPPER), new.1, old.1, path);
+        self.limits(ARRAY_LOWER, ARRAY_UPPER, new.1, old.1, path);
         let is_unique = |object: &Object| object.get("uniqueItems") == Some(&Json::Bool(true));
         if is_unique(new.1) && !is_unique(old.1) {
             self.add("UNIQUE_ITEMS_ADDED", &inside(path, "uniqueItems"), "wants unique items");
@@ -38,19 +38,19 @@ impl<'a> Check<'a> {
             _ => {}
         }
         let keywords = ["ADDITIONAL_ITEMS_REMOVED", "ADDITIONAL_ITEMS_NARROWED"];
-        self.additional((new.0, readers.rest), (old.0, writers.rest), keywords, &inside(path, "additionalItems"));
+        self.additional(new.0, readers.rest, old.0, writers.rest, keywords, &inside(path, "additionalItems"));
         for index in 0..readers.first.len().max(writers.first.len()) {
             let at = inside(&at, index);
             match (readers.first.get(index), writers.first.get(index)) {
                 (Some(reader), Some(writer)) => self.places(new.0.inside(reader), old.0.inside(writer), &at),
-                (Some(reader), None) => self.item_added(new.0.inside(reader), (old.0, writers.rest), &at),
-                (None, Some(writer)) => self.item_removed(old.0.inside(writer), (new.0, readers.rest), &at),
+                (Some(reader), None) => self.item_added(new.0.inside(reader), old.0, writers.rest, &at),
+                (None, Some(writer)) => self.item_removed(old.0.inside(writer), new.0, readers.rest, &at),
                 (None, None) => {}
             }
         }
     }
 
-    fn item_added(&mut self, item: Place<'a>, (place, rest): (Place<'a>, Option<&'a Json>), path: &str) {
+    fn item_added(&mut self, item: Place<'a>, place: Place<'a>, rest: Option<&'a Json>, path: &str) {
         match rest {
             Some(Json::Bool(false)) => {}
             None | Some(Json::Bool(true)) => {
@@ -62,7 +62,7 @@ impl<'a> Check<'a> {
         }
     }
 
-    fn item_removed(&mut self, item: Place<'a>, (place, rest): (Place<'a>, Option<&'a Json>), path: &str) {
+    fn item_removed(&mut self, item: Place<'a>, place: Place<'a>, rest: Option<&'a Json>, path: &str) {
         match rest {
             None | Some(Json::Bool(true)) => {}
             Some(Json::Bool(false)) => {

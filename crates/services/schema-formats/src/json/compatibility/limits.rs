@@ -25,7 +25,7 @@ pub(super) const OBJECT_LOWER: &[Limit] = &[("minProperties", "MIN_PROPERTIES_AD
 
 impl Check<'_> {
     pub(super) fn string(&mut self, new: &Object, old: &Object, path: &str) {
-        self.limits((STRING_LOWER, STRING_UPPER), new, old, path);
+        self.limits(STRING_LOWER, STRING_UPPER, new, old, path);
         match (new.get("pattern"), old.get("pattern")) {
             (Some(_), None) => self.add("PATTERN_ADDED", &inside(path, "pattern"), "has a new pattern"),
             (Some(new), Some(old)) if new != old => {
@@ -36,7 +36,7 @@ impl Check<'_> {
     }
 
     pub(super) fn number(&mut self, new: &Object, old: &Object, path: &str) {
-        self.limits((NUMBER_LOWER, NUMBER_UPPER), new, old, path);
+        self.limits(NUMBER_LOWER, NUMBER_UPPER, new, old, path);
         let factor = |object: &Object| object.get("multipleOf").and_then(Json::as_f64);
         let at = inside(path, "multipleOf");
         match (factor(new), factor(old)) {
@@ -50,7 +50,7 @@ impl Check<'_> {
         }
     }
 
-    pub(super) fn limits(&mut self, (lower, upper): (&[Limit], &[Limit]), new: &Object, old: &Object, path: &str) {
+    pub(super) fn limits(&mut self, lower: &[Limit], upper: &[Limit], new: &Object, old: &Object, path: &str) {
         let tightened = |new: f64, old: f64, is_upper: bool| if is_upper { new < old } else { new > old };
         for ((keyword, added, tighter), is_upper) in
             lower.iter().map(|limit| (limit, false)).chain(upper.iter().map(|limit| (limit, true)))

@@ -17,14 +17,16 @@ pub(super) enum Content<'a> {
 
 impl<'a> Check<'a> {
     pub(super) fn object(&mut self, new: (Place<'a>, &'a Object), old: (Place<'a>, &'a Object), path: &str) {
-        self.limits((OBJECT_LOWER, OBJECT_UPPER), new.1, old.1, path);
+        self.limits(OBJECT_LOWER, OBJECT_UPPER, new.1, old.1, path);
         self.required(new.1, old.1, path);
         self.dependencies(new, old, path);
         let keywords = ["ADDITIONAL_PROPERTIES_REMOVED", "ADDITIONAL_PROPERTIES_NARROWED"];
         let at = inside(path, "additionalProperties");
         self.additional(
-            (new.0, new.1.get("additionalProperties")),
-            (old.0, old.1.get("additionalProperties")),
+            new.0,
+            new.1.get("additionalProperties"),
+            old.0,
+            old.1.get("additionalProperties"),
             keywords,
             &at,
         );
@@ -33,19 +35,19 @@ impl<'a> Check<'a> {
             let at = inside(&inside(path, "properties"), name);
             match writers.and_then(|writers| writers.get(name)) {
                 Some(writer) => self.places(new.0.inside(reader), old.0.inside(writer), &at),
-                None => self.added((name, new.0.inside(reader)), new.1, old, &at),
+                None => self.added(name, new.0.inside(reader), new.1, old, &at),
             }
         }
         for (name, writer) in writers.into_iter().flatten() {
             if readers.is_none_or(|readers| !readers.contains_key(name)) {
                 let at = inside(&inside(path, "properties"), name);
-                self.removed((name, old.0.inside(writer)), new, &at);
+                self.removed(name, old.0.inside(writer), new, &at);
             }
         }
     }
 
     /// A property that the writer does not name.
-    fn added(&mut self, (name, property): (&str, Place<'a>), new: &Object, old: (Place<'a>, &'a Object), path: &str) {
+    fn added(&mut self, name: &str, property: Place<'a>, new: &Object, old: (Place<'a>, &'a Object), path: &str) {
         let is_demanded = is_required(new, name) && !has_default(property.json);
         let Roles { reader, writer } = self.roles;
         match content(old, name) {
@@ -67,7 +69,7 @@ impl<'a> Check<'a> {
     }
 
     /// A property that the reader does not name.
-    fn removed(&mut self, (name, property): (&str, Place<'a>), new: (Place<'a>, &'a Object), path: &str) {
+    fn removed(&mut self, name: &str, property: Place<'a>, new: (Place<'a>, &'a Object), path: &str) {
         match content(new, name) {
             Content::Open => {}
             Content::Closed if matches!(self.writer.shape(property), Shape::Never) => {}
@@ -127,8 +129,10 @@ impl<'a> Check<'a> {
     /// open.
     pub(super) fn additional(
         &mut self,
-        (new_at, new): (Place<'a>, Option<&'a Json>),
-        (old_at, old): (Place<'a>, Option<&'a Json>),
+        new_at: Place<'a>,
+        new: Option<&'a Json>,
+        old_at: Place<'a>,
+        old: Option<&'a Json>,
         [removed, narrowed]: [&'static str; 2],
         path: &str,
     ) {

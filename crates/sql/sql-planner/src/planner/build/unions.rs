@@ -2,9 +2,9 @@
 
 use super::{Builder, Events, Flow, Key, Rows};
 use crate::json::{self, Times};
-use crate::planner::plan::{Plan};
-use crate::planner::reader::{without_window};
-use crate::planner::relation::{Relation};
+use crate::planner::plan::Plan;
+use crate::planner::reader::without_window;
+use crate::planner::relation::Relation;
 use crate::types::Type;
 use crate::value::{Row, Value};
 use std::sync::atomic::{AtomicU64, Ordering};

@@ -2,11 +2,11 @@
 
 use super::{Catalog, Inserted};
 use crate::ast::{Expression, Kind as Written, Role};
-use crate::names::{Name};
 use crate::compile::Compiler;
 use crate::error::{Result, refuse};
 use crate::formats::Layout;
 use crate::limits::{VALUE_BYTES_MAX, size};
+use crate::names::Name;
 use crate::source::{PSEUDO, Source};
 use crate::types::Type;
 use crate::value::Value;

@@ -1,10 +1,10 @@
 //! Statements that only show something.
 
 use super::{About, Catalog, Outcome};
-use crate::names::{Name};
 use crate::ast::{Role, Statement};
 use crate::error::{Result, refuse};
 use crate::functions;
+use crate::names::Name;
 use crate::source::{Declared, Source};
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -2,15 +2,15 @@
 
 use super::{Catalog, Outcome};
 use crate::ast::{Create, Role, Select};
-use crate::names::{Name};
 use crate::cast::is_implicit;
 use crate::compile::cast_to;
 use crate::error::{Result, refuse};
 use crate::expr::Expr;
 use crate::formats::{Format, Side};
+use crate::names::Name;
 use crate::planner::plan::{Plan, key_format};
 use crate::planner::query::{KeyOut, Persistent, Writer};
-use crate::planner::relation::{Node};
+use crate::planner::relation::Node;
 use crate::source::{Declared, Options, Source, Subject};
 use std::sync::Arc;
 
@@ -54,7 +54,8 @@ impl Catalog {
         let (made, plan, writer) = self.sink(create, select, plan)?;
         let into = self.register(create, made)?;
         Ok(Outcome::Persistent(Arc::new(Persistent::new(
-            (if create.is_table { "CTAS" } else { "CSAS" }, text),
+            if create.is_table { "CTAS" } else { "CSAS" },
+            text,
             plan,
             into,
             writer,
@@ -102,7 +103,7 @@ impl Catalog {
             || format!("{}{}", self.setting("ksql.output.topic.name.prefix").unwrap_or_default(), name.text),
             str::to_owned,
         );
-        let (key, value) = defaults.layouts(&options, &topic, (key_format, value_format), &columns)?;
+        let (key, value) = defaults.layouts(&options, &topic, key_format, value_format, &columns)?;
         for (side, layout) in [(Side::Key, &key), (Side::Value, &value)] {
             layout.check_written(name.at)?;
             if let Some(registry) = defaults.registry_to_ask() {
@@ -160,7 +161,7 @@ impl Catalog {
             );
         }
         let writer = writer(&mut plan, &into, &shown, &values);
-        Ok(Outcome::Persistent(Arc::new(Persistent::new(("INSERTQUERY", text), plan, into, writer))))
+        Ok(Outcome::Persistent(Arc::new(Persistent::new("INSERTQUERY", text, plan, into, writer))))
     }
 }
 

@@ -206,7 +206,8 @@ fn key_of(at: usize, format: Format, by: &[Expr]) -> Result<Layout> {
 pub(super) fn grouped(
     sources: &dyn Sources,
     select: &Select,
-    (relation, filter): (Relation, Option<Expr>),
+    relation: Relation,
+    filter: Option<Expr>,
     items: Named,
     keeps: bool,
 ) -> Result<Plan> {

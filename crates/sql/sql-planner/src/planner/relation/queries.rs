@@ -2,12 +2,12 @@
 
 use super::{Node, Relation, Sources};
 use crate::ast::{From, Select};
-use crate::names::{Name};
 use crate::cast::is_implicit;
 use crate::compile::{Column, Part};
 use crate::error::{Result, refuse};
 use crate::expr::{Expr, Kind};
 use crate::formats::{Format, Layout};
+use crate::names::Name;
 use crate::planner::plan::{Plan, Selected, plan};
 use crate::types::Type;
 

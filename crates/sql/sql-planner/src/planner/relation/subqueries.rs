@@ -7,12 +7,12 @@
 
 use super::{Node, Relation, Sources};
 use crate::ast::{Expression, From, Kind as Written, Select};
-use crate::names::{Name};
-use crate::planner::build::{Key};
 use crate::compile::{Column, Compiler, Part, cast_to};
 use crate::error::{Result, refuse};
 use crate::expr::Expr;
 use crate::formats::{Format, Layout};
+use crate::names::Name;
+use crate::planner::build::Key;
 use crate::types::Type;
 use crate::value::Value;
 

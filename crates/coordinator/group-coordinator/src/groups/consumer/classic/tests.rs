@@ -2,7 +2,7 @@
 //! protocols in one group, and the way back.
 
 use crate::groups::classic::{self, ClassicGroup};
-use crate::groups::consumer::tests_support::{image};
+use crate::groups::consumer::tests_support::image;
 use crate::groups::consumer::{ConsumerGroup, LEAVE, LEAVE_STATIC, MemberState, State};
 use crate::settings::{Bounded, MigrationPolicy};
 use crate::testing::{Beat, Joining, World, beats, code, first_beat, joining};

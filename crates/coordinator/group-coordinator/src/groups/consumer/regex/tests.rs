@@ -2,9 +2,11 @@
 
 use super::{Follows, compile, follow, look_again, re2, resolve, resolve_all};
 use crate::groups::consumer::tests_support::{image, unescape};
-use crate::groups::consumer::{Config, ConsumerGroup, Member, OwnConfig, ResolvedRegex, Sessions, Step, TopicHashes, records};
+use crate::groups::consumer::{
+    Config, ConsumerGroup, Member, OwnConfig, ResolvedRegex, Sessions, Step, TopicHashes, records,
+};
+use crate::groups::step::KeptGroup;
 use crate::journal::Journal;
-use crate::groups::step::{KeptGroup};
 use crate::{Activity, Record, Settings};
 use coordinator_core::{Effects, Now};
 use metadata::{MetadataImage, Provenance};

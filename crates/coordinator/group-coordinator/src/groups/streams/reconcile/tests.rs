@@ -2,8 +2,8 @@
 //! `tests/machine/streams.rs`.
 
 use super::*;
-use crate::groups::step::{KeptGroup};
-use crate::groups::streams::{records};
+use crate::groups::step::KeptGroup;
+use crate::groups::streams::records;
 use std::sync::Arc;
 
 fn task() -> Task {

@@ -2,7 +2,7 @@
 
 use super::super::tests_support::topic;
 use super::*;
-use crate::groups::consumer::tests_support::{image};
+use crate::groups::consumer::tests_support::image;
 
 fn info(name: &'static str, partitions: i32) -> TopicInfo<'static> {
     let of = topic(name, partitions);

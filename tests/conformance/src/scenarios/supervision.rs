@@ -1,0 +1,160 @@
+//! A node runs its services in child processes. Their failures never reach the broker, and they never outlive it.
+
+use super::commands::program;
+use super::observe::{free, get};
+use conformance::fault::{During, Fault, ensure};
+use conformance::node::Kind;
+use conformance::process::{CLIENT_DEADLINE, Running, run, run_any, signal, until};
+use conformance::rig::Scene;
+use rustix::process::Signal;
+use std::path::PathBuf;
+use std::process::Command;
+
+/// A node with a schema registry and SQL, both enabled by configs instead of flags.
+struct Node {
+    program: PathBuf,
+    process: Running,
+    bootstrap: String,
+    metrics: String,
+    registry: String,
+    sql: String,
+}
+
+fn server(scene: &Scene<'_>, configs: &[&str]) -> Result<Command, Fault> {
+    if scene.rig.target == Kind::Kafka {
+        return Err(Fault::Skipped("Apache Kafka has no service processes".to_owned()));
+    }
+    let mut command = Command::new(program(scene)?);
+    command.args(["server", "--data", "data", "--listen", "127.0.0.1:0"]).current_dir(&scene.folder);
+    command.args(configs.iter().flat_map(|config| ["--set", config]));
+    Ok(command)
+}
+
+impl Node {
+    fn start(scene: &Scene<'_>, config: &str) -> Result<Node, Fault> {
+        let (metrics, registry, sql) = (free(scene)?, free(scene)?, free(scene)?);
+        let configs = [
+            &format!("thalweg.metrics.listen={metrics}"),
+            &format!("thalweg.schema.registry.listen={registry}"),
+            &format!("thalweg.sql.listen={sql}"),
+            config,
+        ];
+        let process = Running::start(&mut server(scene, &configs)?, &scene.path("node.log"))?;
+        let bootstrap = process.await_line(CLIENT_DEADLINE, |line| line.strip_prefix("ready ").map(str::to_owned))?;
+        Ok(Node { program: program(scene)?, process, bootstrap, metrics, registry, sql })
+    }
+
+    fn command(&self, words: &str) -> Command {
+        let mut command = Command::new(&self.program);
+        command.args(words.split(' ')).args(["-b", &self.bootstrap]);
+        command
+    }
+
+    /// Waits until `service` is up after so many `restarts`, and returns its PID and its line in the health report.
+    fn await_up(&self, service: &str, restarts: u32) -> Result<(u32, String), Fault> {
+        until(CLIENT_DEADLINE, || format!("{service} is not up after {restarts} restarts"), || {
+            let (status, report) = get(&self.metrics, "/healthz")?;
+            ensure(status.contains(" 200 "), || format!("a service makes the broker unhealthy: {report}"))?;
+            let parse = |line: &str| {
+                let (pid, rest) = line.strip_prefix(&format!("{service}: up, pid "))?.split_once(", ")?;
+                rest.starts_with(&format!("{restarts} restarts")).then_some((pid.parse().ok()?, line.to_owned()))
+            };
+            Ok(report.lines().find_map(parse))
+        })
+    }
+
+    fn check_services(&self) -> Result<(), Fault> {
+        for (address, path) in [(&self.registry, "/subjects"), (&self.sql, "/info")] {
+            let (status, body) = get(address, path)?;
+            ensure(status.contains(" 200 "), || format!("{path}: {status} {body}"))?;
+        }
+        Ok(())
+    }
+
+    /// Starts a producer whose standard input stays open until the file `done` exists.
+    fn start_producer(&self, scene: &Scene<'_>) -> Result<Running, Fault> {
+        run(&mut self.command("topic create pulse"), CLIENT_DEADLINE)?;
+        let script =
+            r#"(until [ -e done ]; do echo x; sleep 0.02; done; echo last) | tee sent | "$0" produce pulse -b "$1""#;
+        let mut command = Command::new("sh");
+        command.args(["-c", script]).arg(&self.program).arg(&self.bootstrap).current_dir(&scene.folder);
+        Running::start(&mut command, &scene.path("producer.log"))
+    }
+
+    /// Stops that producer, and checks that the topic has exactly its records.
+    fn check_producer(&self, scene: &Scene<'_>, producer: &Running) -> Result<(), Fault> {
+        std::fs::write(scene.path("done"), "").during("done")?;
+        producer.await_end(CLIENT_DEADLINE)?;
+        let sent = std::fs::read_to_string(scene.path("sent")).during("sent")?;
+        let count = sent.lines().count();
+        let read = run(&mut self.command(&format!("consume pulse --from earliest --count {count}")), CLIENT_DEADLINE)?;
+        ensure(read.text().trim() == sent.trim(), || format!("{count} records were sent; {}", producer.said()))
+    }
+}
+
+/// Returns whether a process exists and is not a zombie.
+fn is_running(pid: u32) -> bool {
+    std::fs::read_to_string(format!("/proc/{pid}/stat")).is_ok_and(|stat| !stat.contains(") Z "))
+}
+
+pub(super) fn restart_and_end(scene: &Scene<'_>) -> Result<(), Fault> {
+    let node = Node::start(scene, "num.partitions=1")?;
+    let producer = node.start_producer(scene)?;
+    for restarts in 0..3 {
+        for service in ["services", "sql"] {
+            signal(node.await_up(service, restarts)?.0, Signal::KILL)?;
+            node.await_up(service, restarts + 1)?;
+            node.check_services()?;
+        }
+    }
+    node.check_producer(scene, &producer)?;
+    let (_, metrics) = get(&node.metrics, "/metrics")?;
+    for series in [r#"thalweg_service_up{service="sql"} 1"#, r#"thalweg_service_restarts_total{service="sql"} 3"#] {
+        ensure(metrics.contains(series), || format!("/metrics lacks {series}"))?;
+    }
+    ensure(scene.path("data/__cluster_metadata-0/sql").is_dir(), || "SQL state is not in the data dir".to_owned())?;
+    let children = [node.await_up("services", 3)?.0, node.await_up("sql", 3)?.0];
+    // Only the node gets the signal, and not its process group.
+    signal(node.process.pid(), Signal::KILL)?;
+    until(CLIENT_DEADLINE, || "a service outlived its node".to_owned(), || Ok((!children.into_iter().any(is_running)).then_some(())))?;
+    // The node starts again on a log directory with SQL state in it, and a clean stop waits for its children.
+    let node = Node::start(scene, "num.partitions=1")?;
+    let children = [node.await_up("services", 0)?.0, node.await_up("sql", 0)?.0];
+    let status = node.process.terminate(CLIENT_DEADLINE)?;
+    ensure(status.success() && !children.into_iter().any(is_running), || format!("the node ended with {status}"))
+}
+
+pub(super) fn memory_limit(scene: &Scene<'_>) -> Result<(), Fault> {
+    let node = Node::start(scene, "thalweg.sql.memory.max.bytes=67108864")?;
+    let producer = node.start_producer(scene)?;
+    let padding = "x".repeat(50_000);
+    let rows: String = (0..2_000).map(|index| format!("{{\"k\": \"{index}{padding}\"}}\n")).collect();
+    std::fs::write(scene.path("rows"), rows).during("rows")?;
+    run(&mut node.command("topic create wide"), CLIENT_DEADLINE)?;
+    run(node.command("produce wide").arg(scene.path("rows")), CLIENT_DEADLINE)?;
+    node.await_up("sql", 0)?;
+    let query = r#"{"ksql": "SELECT k, COUNT(*) AS n FROM wide GROUP BY k;"}"#;
+    let curl = ["-sS", "-o", "/dev/null", "-d", query, &format!("http://{}/query", node.sql)];
+    run_any(Command::new("curl").args(curl), CLIENT_DEADLINE)?;
+    let (_, report) = node.await_up("sql", 1)?;
+    ensure(report.ends_with("last exit: memory limit exceeded"), || report.clone())?;
+    node.await_up("services", 0)?;
+    node.check_services()?;
+    node.check_producer(scene, &producer)
+}
+
+pub(super) fn wrong_settings(scene: &Scene<'_>) -> Result<(), Fault> {
+    let taken = std::net::TcpListener::bind("127.0.0.1:0").during("a port")?;
+    let taken = format!("thalweg.rest.proxy.listen={}", taken.local_addr().during("a port")?);
+    for (configs, message) in [
+        (&[&*taken][..], "cannot listen on"),
+        (&["thalweg.console.listen=0.0.0.0:0"], "without authentication"),
+        (&["thalweg.console.listen=127.0.0.1:0", "thalweg.console.hide=rides"], "thalweg.console.hide"),
+        (&["thalweg.sql.postgres.listen=127.0.0.1:0"], "needs thalweg.sql.listen"),
+        (&["thalweg.sql.listen=127.0.0.1:0", "thalweg.sql.state.dir=/dev/null/sql"], "set thalweg.sql.state.dir"),
+    ] {
+        let failure = run(&mut server(scene, configs)?, CLIENT_DEADLINE).err().map(|fault| format!("{fault:?}"));
+        ensure(failure.as_ref().is_some_and(|text| text.contains(message)), || format!("{configs:?}: {failure:?}"))?;
+    }
+    Ok(())
+}
