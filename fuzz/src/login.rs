@@ -57,8 +57,8 @@ impl Accounts for Everyone {
     fn delegation_token(&self, hash: ScramHash, id: &str) -> Option<(String, ScramCredential, i64)> {
         Some(("owner".to_owned(), self.scram(hash, id)?, i64::MAX))
     }
-    fn bearer(&self, token: &str) -> Result<BearerToken, String> {
-        PROVIDER.rules.check(token, &PROVIDER.keys, NOW_MS)
+    fn bearer(&self, token: &str) -> Result<BearerToken, auth::AuthError> {
+        Ok(PROVIDER.rules.check(token, &PROVIDER.keys, NOW_MS)?)
     }
     fn nonce(&self) -> String {
         "server".to_owned()

@@ -1,6 +1,6 @@
 //! `cargo xtask package [--try] [ARCHITECTURE..]`: what users install, in `target/package`: the executables as static
-//! binaries in an archive, a Debian package and a container image, with their sizes and checksums. Architectures go by Debian's names;
-//! the default is all of them.
+//! binaries in an archive, a Debian package and a container image, with their sizes and checksums. Architectures go by
+//! Debian's names; the default is all of them.
 //!
 //! Binaries are linked with musl, so that one file runs on every Linux. Zig compiles the few parts in C and links for
 //! any architecture. The same source gives the same archives: they hold the time of the last commit.

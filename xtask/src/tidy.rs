@@ -1,5 +1,5 @@
-//! Checks on the repository itself that no compiler makes: layers, import cycles, lengths, manners of tests, paths that the docs name,
-//! hosts.
+//! Checks on the repository itself that no compiler makes: layers, import cycles, lengths, manners of tests, paths that
+//! the docs name, hosts.
 //!
 //! Every rule is a pure function from text to [`Finding`]s, so each has tests for what it must catch and what it must
 //! let pass. Tidy knows nothing of git beyond the list of files, and never changes one.

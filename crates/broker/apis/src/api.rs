@@ -3,6 +3,7 @@
 
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
+use network::ProtocolError;
 use network::Reply;
 use node_context::NodeContext;
 use protocol::wire::{Encode, Response};
@@ -16,11 +17,11 @@ pub(crate) const NAMED_MAX: usize = 200_000;
 ///
 /// # Errors
 /// The reason, for the log.
-pub(crate) fn check_named(named: usize) -> Result<(), String> {
+pub(crate) fn check_named(named: usize) -> Result<(), ProtocolError> {
     if named <= NAMED_MAX {
         return Ok(());
     }
-    Err(format!("a request names {named} topics or partitions, {NAMED_MAX} are the limit"))
+    Err(format!("a request names {named} topics or partitions, {NAMED_MAX} are the limit").into())
 }
 
 /// Lets the controller decide on a request, and answers with what it says.

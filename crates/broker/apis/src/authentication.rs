@@ -7,6 +7,7 @@ pub(crate) mod login;
 mod tokens;
 
 use arc_swap::ArcSwap;
+use auth::AuthError;
 use auth::{
     Accounts, BearerToken, MappingRules, Mechanism, ScramCredential, ScramHash, Secret, TokenKey, login_module, subject,
 };
@@ -21,6 +22,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 use tokens::Provider;
+use types::ConfigError;
 
 /// The node's demands on clients, and its own papers for other nodes.
 #[derive(Debug)]
@@ -91,7 +93,7 @@ impl Authentication {
     ///
     /// # Errors
     /// The listener, the config and what is wrong with it.
-    pub fn new(config: &Arc<NodeConfig>) -> Result<Arc<Authentication>, String> {
+    pub fn new(config: &Arc<NodeConfig>) -> Result<Arc<Authentication>, ConfigError> {
         let Papers { listeners, to_brokers, to_controllers } = Papers::read(config)?;
         let tls = listeners.iter().filter_map(|(name, login)| Some((name.clone(), login.tls.clone()?))).collect();
         Ok(Arc::new(Authentication {
@@ -124,7 +126,7 @@ impl Authentication {
         }
     }
 
-    fn follow(&self, following: &mut Following) -> Result<(), String> {
+    fn follow(&self, following: &mut Following) -> Result<(), ConfigError> {
         let papers = Papers::read_with(&self.config, &following.wanted);
         following.is_done = papers.is_ok();
         following.has_begun |= following.is_done;
@@ -146,11 +148,11 @@ impl Authentication {
     ///
     /// # Errors
     /// The config that is wrong, and why.
-    pub fn check(&self, changed: &BTreeMap<String, String>) -> Result<(), String> {
+    pub fn check(&self, changed: &BTreeMap<String, String>) -> Result<(), ConfigError> {
         let listeners = Papers::read_with(&self.config, changed)?.listeners;
         let is_locked = |name: &&String| listeners[*name].mechanisms.is_empty() && !self.mechanisms(name).is_empty();
         listeners.keys().find(is_locked).map_or(Ok(()), |name| {
-            Err(format!("sasl.enabled.mechanisms would leave listener {name} without a supported mechanism"))
+            Err(format!("sasl.enabled.mechanisms would leave listener {name} without a supported mechanism").into())
         })
     }
 
@@ -204,13 +206,14 @@ impl Authentication {
     ///
     /// # Errors
     /// When the listener's rules have no user for it.
-    pub(crate) fn user_of_certificate(&self, peer: &Peer) -> Result<Option<String>, String> {
+    pub(crate) fn user_of_certificate(&self, peer: &Peer) -> Result<Option<String>, AuthError> {
         let Some(certificate) = &peer.certificate else { return Ok(None) };
         let listeners = self.listeners.load();
         let Some(login) = listeners.get(&*peer.listener) else { return Ok(None) };
         let name = subject(certificate).ok_or("its certificate has no name that can be read")?;
         let user = login.rules.apply(&name);
-        user.map(Some).ok_or_else(|| format!("no rule of ssl.principal.mapping.rules fits its certificate, `{name}`"))
+        user.map(Some)
+            .ok_or_else(|| format!("no rule of ssl.principal.mapping.rules fits its certificate, `{name}`").into())
     }
 
     /// The users of a mechanism, as they are now.
@@ -239,7 +242,7 @@ struct Papers {
 }
 
 impl Papers {
-    fn read(config: &NodeConfig) -> Result<Papers, String> {
+    fn read(config: &NodeConfig) -> Result<Papers, ConfigError> {
         let mut listeners = BTreeMap::new();
         for listener in &config.listeners {
             let name = &listener.name;
@@ -257,7 +260,7 @@ impl Papers {
         Ok(Papers { listeners, to_brokers, to_controllers })
     }
 
-    fn read_with(config: &NodeConfig, dynamic: &BTreeMap<String, String>) -> Result<Papers, String> {
+    fn read_with(config: &NodeConfig, dynamic: &BTreeMap<String, String>) -> Result<Papers, ConfigError> {
         let dynamic = dynamic.iter().map(|(name, value)| (name.as_str(), value.as_str()));
         Papers::read(&config.with_dynamic(dynamic).map_err(|errors| errors.join("; "))?)
     }
@@ -281,7 +284,7 @@ pub fn token_key(config: &NodeConfig) -> Option<TokenKey> {
     Some(TokenKey::new(&Secret::new(key)))
 }
 
-fn listener_login(config: &NodeConfig, listener: &Listener) -> Result<ListenerLogin, String> {
+fn listener_login(config: &NodeConfig, listener: &Listener) -> Result<ListenerLogin, ConfigError> {
     let Listener { name, protocol, .. } = listener;
     let value = |config_name: &str| config.listener_value(name, config_name).map(str::to_owned);
     let tls = match protocol.has_tls() {
@@ -297,13 +300,13 @@ fn listener_login(config: &NodeConfig, listener: &Listener) -> Result<ListenerLo
             mechanisms.insert(mechanism, users(config, name, mechanism)?);
         }
         if mechanisms.is_empty() {
-            return Err("sasl.enabled.mechanisms names none, so nobody could log in".to_owned());
+            return Err("sasl.enabled.mechanisms names none, so nobody could log in".into());
         }
     }
     Ok(ListenerLogin { tls, rules, mechanisms })
 }
 
-fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Users, String> {
+fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Users, ConfigError> {
     let value = |name: &str| config.mechanism_value(listener, mechanism.name(), name).filter(|value| !value.is_empty());
     let mut passwords = BTreeMap::new();
     if mechanism == Mechanism::Plain {
@@ -313,12 +316,12 @@ fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Us
         })?;
         let module = login_module(jaas).map_err(|why| format!("sasl.jaas.config: {why}"))?;
         if module.simple_class() != "PlainLoginModule" {
-            return Err(format!("sasl.jaas.config of PLAIN names {}, and not PlainLoginModule", module.class));
+            return Err(format!("sasl.jaas.config of PLAIN names {}, and not PlainLoginModule", module.class).into());
         }
         passwords = module.users().map(|(user, password)| (user.to_owned(), Secret::new(password))).collect();
         // S37: as such a user somebody would be taken for everybody.
         if let Some(odd) = passwords.keys().find(|user| ["", "*", "ANONYMOUS"].contains(&user.as_str())) {
-            return Err(format!("sasl.jaas.config has a user `{odd}`, a name that stands for others"));
+            return Err(format!("sasl.jaas.config has a user `{odd}`, a name that stands for others").into());
         }
     }
     let provider = match mechanism {
@@ -333,7 +336,7 @@ fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Us
 ///
 /// # Errors
 /// The config that is wrong or missing.
-pub fn of_own_clients(config: &NodeConfig) -> Result<Option<Arc<ClientSecurity>>, String> {
+pub fn of_own_clients(config: &NodeConfig) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
     to_others(config, (config.inter_broker_listener().to_owned(), "sasl.mechanism.inter.broker.protocol"))
 }
 
@@ -341,7 +344,7 @@ pub fn of_own_clients(config: &NodeConfig) -> Result<Option<Arc<ClientSecurity>>
 fn to_others(
     config: &NodeConfig,
     (listener, mechanism): (String, &str),
-) -> Result<Option<Arc<ClientSecurity>>, String> {
+) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
     let protocol = config.protocol_of(&listener);
     if protocol == SecurityProtocol::Plaintext {
         return Ok(None);
@@ -357,7 +360,7 @@ fn to_others(
     };
     ClientSecurity::read(&value).map_err(|why| {
         let why = why.replace("sasl.mechanism:", &format!("{mechanism}:"));
-        format!("connections to other nodes' listener {listener}: {why}")
+        format!("connections to other nodes' listener {listener}: {why}").into()
     })
 }
 
@@ -416,7 +419,7 @@ impl Accounts for KnownUsers<'_> {
         Some((owner.to_owned(), key.credential(hash, token_id), ends_ms))
     }
 
-    fn bearer(&self, token: &str) -> Result<BearerToken, String> {
+    fn bearer(&self, token: &str) -> Result<BearerToken, AuthError> {
         let provider = self.users().provider.as_ref().ok_or("the listener takes no tokens")?;
         provider.check(token, self.now_ms)
     }

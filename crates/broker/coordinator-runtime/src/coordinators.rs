@@ -17,6 +17,7 @@ mod pruning;
 mod shares;
 mod transactions;
 
+use crate::error::InternalTopicError;
 pub use driver::Driver;
 pub use groups::{GroupCoordinator, group_settings};
 pub use outbox::{Errand, Outbox};
@@ -48,7 +49,7 @@ pub trait Hosted: Machine<Record: Send, Reply: Send, Timer: Send, Errand: Send> 
     fn encode(record: &Self::Record) -> (Vec<u8>, Option<Vec<u8>>);
 
     /// The record of a key and value; `None` for one of another machine of the same topic.
-    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, String>;
+    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Self::Record>, InternalTopicError>;
 
     /// Follows the metadata: `topics` were made, changed or removed.
     fn on_metadata(&mut self, now: Now, image: &MetadataImage, topics: &[Uuid], effects: &mut Effects<Self>);

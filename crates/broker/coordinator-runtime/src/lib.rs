@@ -1,5 +1,5 @@
-//! Runs the group, transaction and share coordinators of a node, and what depends on them: share partitions, and the lag
-//! history of consumer groups.
+//! Runs the group, transaction and share coordinators of a node, and what depends on them: share partitions, and the
+//! lag history of consumer groups.
 //!
 //! The coordinators' logic is in their own pure crates. This crate loads their state from the internal topics, appends
 //! their records, and sends their requests to other nodes.
@@ -8,6 +8,7 @@ pub mod coordinators;
 pub mod lag;
 pub mod shares;
 
+mod error;
 use authorizer::Action;
 use coordinators::markers::{self, PendingTxnMarkers};
 use coordinators::{Driver, GroupCoordinator, ProducerIds, ShareCoordinator, StatePruning, TransactionCoordinator};

@@ -5,6 +5,7 @@ use super::metadata_topic::leads;
 use super::work::PAUSE_MAX;
 use super::work::Paused;
 use super::work::Work;
+use crate::error::TieringError;
 use client::{Isolation, read_to_end};
 use config::Origin;
 use remote_log::{Census, DeletionState, Event, METADATA_TOPIC, Place, RemoteSegment, SegmentState};
@@ -25,7 +26,7 @@ const FIRST_SEARCH: Duration = Duration::from_mins(10);
 
 impl Work {
     /// Deletes a copy, whole or half. Its deletion is on record before its objects go, and after.
-    pub(super) async fn delete(&self, place: &Place, id: Uuid) -> Result<(), String> {
+    pub(super) async fn delete(&self, place: &Place, id: Uuid) -> Result<(), TieringError> {
         let segment = {
             let known = self.tiers.known.lock();
             known.logs.get(&(place.topic_id, place.partition)).and_then(|(_, log)| log.get(id)).cloned()
@@ -40,7 +41,7 @@ impl Work {
         Ok(())
     }
 
-    async fn change(&self, place: &Place, segment: &RemoteSegment, state: SegmentState) -> Result<(), String> {
+    async fn change(&self, place: &Place, segment: &RemoteSegment, state: SegmentState) -> Result<(), TieringError> {
         let (id, broker, at) = (segment.id, self.manager.context.node_id, self.manager.context.clock.wall());
         // Kafka forgets where the objects are when a record does not say it again.
         let custom_metadata = segment.custom_metadata.clone();
@@ -48,7 +49,7 @@ impl Work {
     }
 
     /// Deletes all copies of a partition.
-    pub(super) async fn delete_all(&self, key: Key) -> Result<(), String> {
+    pub(super) async fn delete_all(&self, key: Key) -> Result<(), TieringError> {
         let all = self.tiers.known.lock().logs.get(&key).map(|(place, log)| {
             let ids: Vec<Uuid> = log.segments().map(|segment| segment.id).collect();
             (Arc::clone(place), ids, log.deleted().is_some())
@@ -92,7 +93,7 @@ impl Work {
     }
 
     /// Puts on record when a topic's deletion was noticed: its copies are kept from then on.
-    async fn mark(&self, key: Key) -> Result<(), String> {
+    async fn mark(&self, key: Key) -> Result<(), TieringError> {
         let place = self.tiers.known.lock().logs.get(&key).map(|(place, _)| Arc::clone(place));
         let Some(place) = place else { return Ok(()) };
         self.write(&place, &[self.deletion(DeletionState::Marked)], None).await
@@ -141,7 +142,7 @@ impl Work {
         }
     }
 
-    async fn remove_orphans(&self) -> Result<usize, String> {
+    async fn remove_orphans(&self) -> Result<usize, TieringError> {
         let mut names: Vec<String> = {
             let listed = self.tiers.store.list().await.map_err(|fault| fault.to_string())?;
             listed.into_iter().map(|(name, _)| name).collect()

@@ -6,6 +6,7 @@
 //! Copies and reads have a thread each, so that neither waits for the other, and no event loop waits for the store.
 
 mod deletions;
+mod error;
 mod metadata_topic;
 mod reads;
 mod state;
@@ -24,6 +25,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
+use types::ConfigError;
 use types::{Monotonic, Offset, Uuid};
 
 pub use reads::{TieredRecords, Wanted, begin, pause_after_failure, to_send, wait_max};
@@ -79,7 +81,7 @@ impl RemoteLogManager {
     pub fn open(
         config: &NodeConfig,
         objects: Option<Arc<dyn ObjectStore>>,
-    ) -> Result<Option<Arc<RemoteLogManager>>, String> {
+    ) -> Result<Option<Arc<RemoteLogManager>>, ConfigError> {
         let Some(tiering) = config.tiering.as_ref().filter(|_| config.roles.broker) else { return Ok(None) };
         let settings = StoreSettings::read(&|name| tiering.store.get(name).cloned());
         let store = settings.and_then(|settings| match objects {

@@ -1,6 +1,7 @@
 //! `__remote_log_metadata` as this node reads and writes it: over connections of its own, as any client.
 
 use super::RemoteLogManager;
+use crate::error::TieringError;
 use client::{
     Admin, Client, Consumer, ConsumerOptions, Error, Isolation, NewTopic, Producer, ProducerOptions, Start, ToSend,
 };
@@ -69,7 +70,7 @@ impl MetadataTopic {
         events: &[Event],
         blueprint: Option<&str>,
         now_ms: i64,
-    ) -> Result<(), String> {
+    ) -> Result<(), TieringError> {
         let partition = remote_log::metadata_partition(place.topic_id, place.partition, self.partitions);
         let header = blueprint.map(|text| Header { key: Blueprint::HEADER, value: Some(text.as_bytes()) });
         let headers = header.as_slice();
@@ -97,7 +98,8 @@ impl MetadataTopic {
         match tokio::time::timeout(READ_BACK_MAX, is_read).await {
             Ok(Ok(_)) => Ok(()),
             _ => {
-                Err(format!("{METADATA_TOPIC}-{partition} cannot be read: its records before {end} did not come back"))
+                Err(format!("{METADATA_TOPIC}-{partition} cannot be read: its records before {end} did not come back")
+                    .into())
             }
         }
     }

@@ -8,6 +8,7 @@
 
 use super::Key;
 use super::work::Work;
+use crate::error::TieringError;
 use config::Origin;
 use partition::partition::Partition;
 use remote_log::layout::reference;
@@ -17,7 +18,7 @@ const TOPIC: i8 = 2;
 
 impl Work {
     /// Takes the copies of the deleted topic over that this one brings back. False where it brings none back.
-    pub(super) async fn take_over(&self, key: Key, partition: &Partition) -> Result<bool, String> {
+    pub(super) async fn take_over(&self, key: Key, partition: &Partition) -> Result<bool, TieringError> {
         let Some(origin) = partition.origin() else { return Ok(false) };
         let from = (origin.topic_id, key.1);
         self.tiers.wait_for(from).await.map_err(|refusal| refusal.to_string())?;
@@ -79,7 +80,7 @@ impl Work {
     }
 
     /// Puts what the topic is made with on record, once there is a copy and when it has changed.
-    pub(super) async fn tell_blueprint(&self, place: &Place) -> Result<(), String> {
+    pub(super) async fn tell_blueprint(&self, place: &Place) -> Result<(), TieringError> {
         let newest = {
             let known = self.tiers.known.lock();
             known.logs.get(&(place.topic_id, place.partition)).and_then(|(_, log)| log.newest().cloned())

@@ -4,6 +4,7 @@ use super::Key;
 use super::RemoteLogManager;
 use super::metadata_topic::MetadataTopic;
 use super::metadata_topic::follow;
+use crate::error::TieringError;
 use client::{Client, ClientOptions};
 use network::{ChannelOptions, ClientSecurity, Peers};
 use node_context::broker_config;
@@ -156,7 +157,7 @@ impl Work {
         }
     }
 
-    async fn step(&self, key: Key, partition: &Arc<Partition>) -> Result<bool, String> {
+    async fn step(&self, key: Key, partition: &Arc<Partition>) -> Result<bool, TieringError> {
         if !self.tiers.known.lock().is_complete(key) {
             return Ok(false);
         }
@@ -180,7 +181,7 @@ impl Work {
 
     /// Lets a log whose disk was replaced go on after what tiered storage holds. Apache Kafka 4.4 deletes all copies
     /// then.
-    async fn restore(&self, key: Key, partition: &Partition) -> Result<(), String> {
+    async fn restore(&self, key: Key, partition: &Partition) -> Result<(), TieringError> {
         let comes_back = self.take_over(key, partition).await?;
         let newest = {
             let known = self.tiers.known.lock();
@@ -221,13 +222,13 @@ impl Work {
         partition: &Arc<Partition>,
         local: &LocalLog,
         plan: Plan,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, TieringError> {
         if plan.log_start > local.log_start {
             partition.want_start(plan.log_start);
             // On disk first: after a crash the log must not begin with records that are gone.
             let kept = self.manager.log_dirs[partition.dir()].flusher.want_log_starts().await;
             if kept != Ok(true) || partition.log_start_offset() < plan.log_start {
-                return Err(format!("the log start cannot be moved to {}", plan.log_start));
+                return Err(format!("the log start cannot be moved to {}", plan.log_start).into());
             }
             tracing::info!(partition = %partition.tp, log_start = %plan.log_start, "old records are deleted from all tiers");
             return Ok(true);
@@ -246,7 +247,7 @@ impl Work {
         partition: &Arc<Partition>,
         local: &LocalLog,
         segment: LocalSegment,
-    ) -> Result<bool, String> {
+    ) -> Result<bool, TieringError> {
         let disk = self.manager.log_dirs[partition.dir()].dir.disk();
         let failed = |error: DiskError| error.to_string();
         let Some(files) = partition.segment_files(segment.first).map_err(failed)? else { return Ok(false) };
@@ -272,8 +273,8 @@ impl Work {
         if let Err(fault) = put {
             // The objects that it leaves go now, or with a later look.
             return Err(match self.delete(place, copy.id).await {
-                Ok(()) => fault.to_string(),
-                Err(also) => format!("{fault}; and its objects stay for now: {also}"),
+                Ok(()) => fault.to_string().into(),
+                Err(also) => format!("{fault}; and its objects stay for now: {also}").into(),
             });
         }
         let (id, state) = (copy.id, SegmentState::CopyFinished);
@@ -288,7 +289,7 @@ impl Work {
         if !self.tiers.has_copy(place, id) {
             // Its objects would stay for good: the record of their deletion is there already.
             self.tiers.store.delete(place, &copy).await.map_err(|fault| fault.to_string())?;
-            return Err("another node has given the copy up meanwhile".to_owned());
+            return Err("another node has given the copy up meanwhile".into());
         }
         let metrics = &self.manager.context.metrics.tiers;
         metrics.copied_segments.add(1);
@@ -298,7 +299,12 @@ impl Work {
     }
 
     /// Puts events of a partition on record.
-    pub(super) async fn write(&self, place: &Place, events: &[Event], blueprint: Option<&str>) -> Result<(), String> {
+    pub(super) async fn write(
+        &self,
+        place: &Place,
+        events: &[Event],
+        blueprint: Option<&str>,
+    ) -> Result<(), TieringError> {
         self.topic.write(&self.tiers, place, events, blueprint, self.manager.context.clock.wall().0).await
     }
 

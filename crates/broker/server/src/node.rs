@@ -196,7 +196,7 @@ impl Node {
     pub fn for_own_clients(&self) -> Result<(String, Option<Arc<ClientSecurity>>), StartError> {
         let security = apis::authentication::of_own_clients(&self.broker.context.config);
         let address = self.service_host().address_of(&self.broker.context.inter_broker_listener);
-        Ok((address, security.map_err(StartError::Configuration)?))
+        Ok((address, security.map_err(|error| StartError::Configuration(error.into()))?))
     }
 
     /// Returns the handle that the supervisor of this node's services needs.

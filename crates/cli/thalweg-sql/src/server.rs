@@ -1,5 +1,6 @@
 //! The SQL server: an engine with its HTTP and Postgres listeners.
 
+use auth::AuthError;
 use auth::{Accounts, BearerToken, ScramCredential, ScramHash, Secret};
 use authorizer::{Action, Operation, Principal, Resource};
 use cli_common::options::LogOptions;
@@ -113,8 +114,8 @@ impl Accounts for Node {
         None
     }
 
-    fn bearer(&self, _: &str) -> Result<BearerToken, String> {
-        Err("the Postgres port accepts only passwords".to_owned())
+    fn bearer(&self, _: &str) -> Result<BearerToken, AuthError> {
+        Err("the Postgres port accepts only passwords".into())
     }
 
     fn nonce(&self) -> String {

@@ -161,7 +161,7 @@ impl Options {
             options.set(name, value)?;
         }
         let security = ClientSecurity::read(&|name| properties.get(name).map(str::to_owned));
-        options.client.channel.security = security.map_err(Error::Invalid)?;
+        options.client.channel.security = security.map_err(|error| Error::Invalid(error.into()))?;
         Ok(options)
     }
 

@@ -11,6 +11,7 @@ use crate::row::Kind;
 use crate::row::{Honoured, Row};
 use crate::values::Values;
 use std::collections::BTreeMap;
+use types::ConfigError;
 
 const PREFIX: &str = "listener.name.";
 
@@ -39,7 +40,7 @@ pub(crate) fn read(
     for (key, value) in properties.iter().filter(|(key, _)| has_prefix(key)) {
         match check(key, value, &names) {
             Ok(key) => drop(configs.insert(key, value.trim().to_owned())),
-            Err(why) => errors.push(why),
+            Err(why) => errors.push(why.into()),
         }
     }
     configs
@@ -60,12 +61,12 @@ pub(crate) fn row_behind_prefix(key: &str) -> Option<&'static Row> {
 ///
 /// # Errors
 /// When it is for no such listener, has no effect, or has a wrong value.
-pub fn check_listener_config(key: &str, value: &str, listeners: &[String]) -> Result<(), String> {
+pub fn check_listener_config(key: &str, value: &str, listeners: &[String]) -> Result<(), ConfigError> {
     check(key, value, listeners).map(drop)
 }
 
 /// Checks one, and returns its key as it is looked up.
-fn check(key: &str, value: &str, listeners: &[String]) -> Result<String, String> {
+fn check(key: &str, value: &str, listeners: &[String]) -> Result<String, ConfigError> {
     let rest = &key[PREFIX.len()..];
     let after = |listener: &String| {
         let (name, config) = rest.split_at_checked(listener.len())?;
@@ -80,7 +81,8 @@ fn check(key: &str, value: &str, listeners: &[String]) -> Result<String, String>
     let Some(row) = node_row(name).filter(|_| is_heeded(name)) else {
         return Err(format!(
             "{key} has no effect: with a listener's name there are ssl.*, sasl.* and connections.max.reauth.ms"
-        ));
+        )
+        .into());
     };
     row.check(value)?;
     if row.honoured == Honoured::Protects {
@@ -95,7 +97,7 @@ pub(crate) fn lookup_key(prefix: &str, name: &str) -> String {
 }
 
 /// Refuses a protection that the node does not have.
-pub(crate) fn check_protection(key: &str, row: &Row, value: &str) -> Result<(), String> {
+pub(crate) fn check_protection(key: &str, row: &Row, value: &str) -> Result<(), ConfigError> {
     let value = value.trim();
     let is_kafkas = value.starts_with("org.apache.kafka.");
     let is_known =
@@ -106,9 +108,11 @@ pub(crate) fn check_protection(key: &str, row: &Row, value: &str) -> Result<(), 
     if row.kind == Kind::Class {
         return Err(format!(
             "{key} names {value}: this node loads no Java classes, and would run without what it does"
-        ));
+        )
+        .into());
     }
-    Err(format!("{key} protects the cluster, and this version does not honour it yet: it refuses to run without"))
+    Err(format!("{key} protects the cluster, and this version does not honour it yet: it refuses to run without")
+        .into())
 }
 
 /// Java classes by the ends of their names that do what this node does anyway.

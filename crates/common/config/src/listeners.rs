@@ -5,6 +5,7 @@
 use crate::list::words;
 use crate::values::{Roles, Values};
 use std::net::IpAddr;
+use types::ConfigError;
 
 /// How a listener's connections are protected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -90,7 +91,7 @@ pub struct Listener {
 }
 
 /// `NAME://host:port`, with the name in upper case.
-fn endpoint(text: &str) -> Result<(String, Endpoint), String> {
+fn endpoint(text: &str) -> Result<(String, Endpoint), ConfigError> {
     let wrong = || format!("`{text}` is not a listener: NAME://HOST:PORT is expected");
     let (name, address) = text.split_once("://").ok_or_else(wrong)?;
     let (host, port) = address.rsplit_once(':').ok_or_else(wrong)?;
@@ -101,7 +102,7 @@ fn endpoint(text: &str) -> Result<(String, Endpoint), String> {
 
 fn endpoints(list: &str, errors: &mut Vec<String>) -> Vec<(String, Endpoint)> {
     let parsed = words(list).map(endpoint);
-    parsed.filter_map(|parsed| parsed.map_err(|why| errors.push(why)).ok()).collect()
+    parsed.filter_map(|parsed| parsed.map_err(|why| errors.push(why.into())).ok()).collect()
 }
 
 /// All listeners, in the order they are written in; what stands in the way of a start goes to `errors`.

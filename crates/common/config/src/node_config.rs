@@ -13,6 +13,7 @@ use crate::values::{Roles, Values};
 use crate::{exposure, group_bounds, node_row, node_rows};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
+use types::ConfigError;
 
 /// Something that the operator should know.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -258,11 +259,11 @@ fn check_one(key: &str, value: &str, errors: &mut Vec<String>, warnings: &mut Ve
         return;
     };
     if let Err(why) = row.check(value) {
-        errors.push(why);
+        errors.push(why.into());
     }
     match row.honoured {
         Honoured::Yes => {}
-        Honoured::Protects => errors.extend(check_protection(key, row, value).err()),
+        Honoured::Protects => errors.extend(check_protection(key, row, value).err().map(String::from)),
         Honoured::NotYet if Some(value.trim()) == row.default => {}
         Honoured::NotYet => warnings.push(Warning(format!("{key} is not honoured yet: it has no effect"))),
     }
@@ -299,8 +300,8 @@ fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<
     }
     let size = |name: &str| usize::try_from(values.number(name)).unwrap_or(0);
     let request_bytes_max = size("socket.request.max.bytes");
-    let request_memory_bytes =
-        request_memory_bytes(size("queued.max.request.bytes"), request_bytes_max).map_err(|error| vec![error])?;
+    let request_memory_bytes = request_memory_bytes(size("queued.max.request.bytes"), request_bytes_max)
+        .map_err(|error| vec![error.into()])?;
     Ok(NodeConfig {
         roles,
         node_id,
@@ -331,14 +332,14 @@ fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<
 }
 
 /// Bytes of all requests that are still arriving.
-fn request_memory_bytes(configured: usize, request_bytes_max: usize) -> Result<usize, String> {
+fn request_memory_bytes(configured: usize, request_bytes_max: usize) -> Result<usize, ConfigError> {
     match configured {
         // Kafka's default is no limit, and then half-sent requests take all the memory there is (S03).
         0 => Ok(2 * request_bytes_max),
         bytes if bytes >= request_bytes_max => Ok(bytes),
         bytes => Err(format!(
             "queued.max.request.bytes is {bytes}, less than socket.request.max.bytes ({request_bytes_max}): raise it, or leave it out"
-        )),
+        ).into()),
     }
 }
 

@@ -2,6 +2,7 @@
 
 use crate::list::{has_gap, words};
 use crate::rules;
+use types::ConfigError;
 
 /// The type of a config; the discriminant is its code in DescribeConfigs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -71,16 +72,16 @@ impl Row {
     ///
     /// # Errors
     /// A sentence in Kafka's words that names the value, the config and what is wrong.
-    pub fn check(&self, value: &str) -> Result<(), String> {
+    pub fn check(&self, value: &str) -> Result<(), ConfigError> {
         let value = value.trim();
         let invalid = |why: &str| Err(format!("Invalid value {value} for configuration {}: {why}", self.name));
         if let Err(why) = rules::check(self.name, value) {
-            return invalid(why);
+            return Ok(invalid(why)?);
         }
         let number = match self.kind {
             Kind::Boolean => {
                 let known = value.eq_ignore_ascii_case("true") || value.eq_ignore_ascii_case("false");
-                return if known { Ok(()) } else { invalid("Expected value to be either true or false") };
+                return if known { Ok(()) } else { Ok(invalid("Expected value to be either true or false")?) };
             }
             Kind::Int => value.parse::<i32>().ok().map(f64::from),
             Kind::Short => value.parse::<i16>().ok().map(f64::from),
@@ -90,9 +91,9 @@ impl Row {
             Kind::String | Kind::Class | Kind::Password => return self.check_text(value),
         };
         let Some(number) = number else {
-            return invalid(&format!("Not a number of type {}", self.type_name()));
+            return Ok(invalid(&format!("Not a number of type {}", self.type_name()))?);
         };
-        self.check_range(number).or_else(|why| invalid(&why))
+        Ok(self.check_range(number).or_else(|why| invalid(&why))?)
     }
 
     /// Kafka's name of the type.
@@ -111,7 +112,7 @@ impl Row {
         }
     }
 
-    fn check_range(&self, number: f64) -> Result<(), String> {
+    fn check_range(&self, number: f64) -> Result<(), ConfigError> {
         let (range, or) = self.valid.split_once(" or ").unwrap_or((self.valid, ""));
         if or.parse() == Ok(number) {
             return Ok(());
@@ -119,10 +120,10 @@ impl Row {
         let Some(range) = range.strip_prefix('[').and_then(|range| range.strip_suffix(']')) else { return Ok(()) };
         let mut bounds = range.split(',').filter_map(|word| word.parse::<f64>().ok());
         if bounds.next().is_some_and(|low| number < low) {
-            return Err(format!("Value must be at least {}", range.split(',').next().unwrap_or_default()));
+            return Err(format!("Value must be at least {}", range.split(',').next().unwrap_or_default()).into());
         }
         match bounds.next() {
-            Some(high) if number > high => Err(format!("Value must be no more than {high}")),
+            Some(high) if number > high => Err(format!("Value must be no more than {high}").into()),
             _ => Ok(()),
         }
     }
@@ -134,7 +135,7 @@ impl Row {
         (!list.contains(':')).then(|| list.split(", ").collect())
     }
 
-    fn check_text(&self, value: &str) -> Result<(), String> {
+    fn check_text(&self, value: &str) -> Result<(), ConfigError> {
         let why = match self.allowed() {
             Some(allowed) => {
                 let any_case = self.valid.starts_with("(case insensitive)");
@@ -147,13 +148,15 @@ impl Row {
             None if self.valid == "non-empty string" && value.is_empty() => "String must be non-empty".to_owned(),
             None => return Ok(()),
         };
-        Err(format!("Invalid value {value} for configuration {}: {why}", self.name))
+        Err(format!("Invalid value {value} for configuration {}: {why}", self.name).into())
     }
 
-    fn check_words(&self, value: &str) -> Result<(), String> {
+    fn check_words(&self, value: &str) -> Result<(), ConfigError> {
         let Some(allowed) = self.allowed() else { return Ok(()) };
         if has_gap(value) {
-            return Err(format!("Invalid value {value} for configuration {}: a word of the list is empty", self.name));
+            return Err(
+                format!("Invalid value {value} for configuration {}: a word of the list is empty", self.name).into()
+            );
         }
         for word in words(value) {
             if !allowed.contains(&word) {
@@ -161,7 +164,8 @@ impl Row {
                 return Err(format!(
                     "Invalid value {word} for configuration {}: String must be one of: {list}",
                     self.name
-                ));
+                )
+                .into());
             }
         }
         Ok(())

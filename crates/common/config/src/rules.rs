@@ -3,6 +3,7 @@
 use crate::list::{each_once, words};
 use regex::Regex;
 use regex::RegexBuilder;
+use types::ConfigError;
 
 /// The assignors of consumer groups by their names, and by those of Kafka's classes.
 const CONSUMER_ASSIGNORS: &[(&str, &str)] = &[
@@ -117,7 +118,7 @@ fn take_parts(mut text: &str, units: &[char]) -> bool {
 ///
 /// # Errors
 /// A sentence about a word that is no `KEY=EXPRESSION`.
-pub fn client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, String> {
+pub fn client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, ConfigError> {
     let pattern = |word: &str| {
         let known = |key: &str| KEYS.into_iter().find(|known| *known == key.trim());
         let Some((key, expression)) = word.split_once('=').and_then(|(key, rest)| Some((known(key)?, rest))) else {
@@ -128,9 +129,9 @@ pub fn client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, String
         built.map(|regex| (key, regex)).map_err(|_| format!("what {key} is to match is no regular expression"))
     };
     if words(value).count() > PATTERNS_MAX {
-        return Err(format!("a subscription chooses its clients by at most {PATTERNS_MAX} expressions"));
+        return Err(format!("a subscription chooses its clients by at most {PATTERNS_MAX} expressions").into());
     }
-    words(value).map(pattern).collect()
+    Ok(words(value).map(pattern).collect::<Result<_, String>>()?)
 }
 
 /// The keys that a subscription may choose clients by. Kafka also knows their ports, which tell nothing of a client.

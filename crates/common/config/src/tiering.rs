@@ -7,6 +7,7 @@ use crate::{Properties, topic_row, words};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
+use types::ConfigError;
 use types::{LeaderEpoch, Uuid};
 
 /// The class of Aiven's plug-in, whose configs and objects this node understands.
@@ -46,9 +47,9 @@ impl fmt::Display for Origin {
 }
 
 impl FromStr for Origin {
-    type Err = String;
+    type Err = ConfigError;
 
-    fn from_str(text: &str) -> Result<Origin, String> {
+    fn from_str(text: &str) -> Result<Origin, ConfigError> {
         let parts = text.trim().split_once('@');
         let read = parts.and_then(|(id, epoch)| Some((id.parse().ok()?, epoch.parse::<i32>().ok()?)));
         match read {
@@ -58,7 +59,7 @@ impl FromStr for Origin {
             _ => Err(format!(
                 "Invalid value {text} for configuration {}: `thalweg topic undelete` sets it, to a topic's id and a leader epoch",
                 Origin::CONFIG
-            )),
+            ).into()),
         }
     }
 }
@@ -113,7 +114,7 @@ pub fn validate_tiering(
     before: &BTreeMap<String, String>,
     topic: &BTreeMap<String, String>,
     node: &dyn Fn(&str) -> Option<String>,
-) -> Result<(), String> {
+) -> Result<(), ConfigError> {
     let text = |name: &str| -> String {
         let synonyms = || node_synonyms(name).iter().find_map(|synonym| Some(scaled(synonym, &node(synonym)?)));
         let set = topic.get(name).map(|value| value.trim().to_owned()).or_else(synonyms);
@@ -125,13 +126,13 @@ pub fn validate_tiering(
     if let Some(new) = origin(topic).filter(|new| origin(before).as_ref() != Some(new)) {
         new.parse::<Origin>()?;
         if !is_true(&text("remote.storage.enable")) {
-            return Err(format!("{} needs remote.storage.enable=true", Origin::CONFIG));
+            return Err(format!("{} needs remote.storage.enable=true", Origin::CONFIG).into());
         }
     }
     if !is_true(&text("remote.storage.enable")) {
         let was_on = before.get("remote.storage.enable").is_some_and(|value| is_true(value));
         return if was_on && !is_true(&text("remote.log.delete.on.disable")) {
-            Err(KEEPS_NOTHING.to_owned())
+            Err(KEEPS_NOTHING.into())
         } else {
             Ok(())
         };
@@ -154,20 +155,20 @@ pub fn validate_tiering(
             [format!("retention.{unit}"), format!("local.retention.{unit}"), format!("remote.copy.lag.{unit}")];
         let (retention, kept, waits) = (number(&all), number(&local), number(&lag));
         if retention > -1 && kept == -1 {
-            return invalid(&local, format!("Value must not be -1 as {all} value is set as {retention}."));
+            return Ok(invalid(&local, format!("Value must not be -1 as {all} value is set as {retention}."))?);
         }
         if retention > -1 && kept > retention {
-            return invalid(&local, format!("Value must not be more than {all} property value: {retention}"));
+            return Ok(invalid(&local, format!("Value must not be more than {all} property value: {retention}"))?);
         }
         let in_force = if kept == -2 { retention } else { kept };
         if waits > 0 && in_force >= 0 && waits > in_force {
-            return invalid(&lag, format!("Value must not exceed {local} (effective value: {in_force})"));
+            return Ok(invalid(&lag, format!("Value must not exceed {local} (effective value: {in_force})"))?);
         }
         if is_true(&text("remote.log.copy.disable")) && kept != -2 && kept != retention {
             return Err(format!(
                 "When `remote.log.copy.disable` is set to true, the `{local}` and `{all}` must be set to the identical value \
                  because there will be no more logs copied to the remote storage."
-            ));
+            ).into());
         }
     }
     Ok(())
@@ -190,7 +191,7 @@ mod tests {
 
     fn check(before: &str, topic: &str) -> Result<(), String> {
         let node = map("remote.log.storage.system.enable=true log.retention.hours=1");
-        validate_tiering(&map(before), &map(topic), &|name| node.get(name).cloned())
+        Ok(validate_tiering(&map(before), &map(topic), &|name| node.get(name).cloned())?)
     }
 
     #[test]

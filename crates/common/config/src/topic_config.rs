@@ -5,6 +5,7 @@ use crate::synonyms::node_synonyms;
 use crate::values::scaled;
 use crate::{Origin, topic_row};
 use std::collections::BTreeMap;
+use types::ConfigError;
 
 /// The meaning of a commit.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -110,7 +111,7 @@ impl TopicConfig {
     pub fn resolve(
         node: &dyn Fn(&str) -> Option<String>,
         overrides: &BTreeMap<String, String>,
-    ) -> Result<TopicConfig, String> {
+    ) -> Result<TopicConfig, ConfigError> {
         let source = Source { node, overrides };
         let policy = source.text("cleanup.policy");
         let name = source.text("compression.type");
@@ -180,7 +181,7 @@ impl Source<'_> {
     }
 
     /// The settings of a tiered topic: what stands for another config has that one's value.
-    fn tiers(&self) -> Result<TopicTiers, String> {
+    fn tiers(&self) -> Result<TopicTiers, ConfigError> {
         let or = |name: &str, stands: i64, other: i64| {
             self.number(name).map(|number| if number == stands { other } else { number })
         };
@@ -197,14 +198,14 @@ impl Source<'_> {
         })
     }
 
-    fn ratio(&self, name: &str) -> Result<f64, String> {
+    fn ratio(&self, name: &str) -> Result<f64, ConfigError> {
         let text = self.text(name);
-        text.parse().map_err(|_| format!("Invalid value {text} for configuration {name}: Not a number"))
+        text.parse().map_err(|_| format!("Invalid value {text} for configuration {name}: Not a number").into())
     }
 
-    fn number(&self, name: &str) -> Result<i64, String> {
+    fn number(&self, name: &str) -> Result<i64, ConfigError> {
         let text = self.text(name);
-        text.parse().map_err(|_| format!("Invalid value {text} for configuration {name}: Not a whole number"))
+        text.parse().map_err(|_| format!("Invalid value {text} for configuration {name}: Not a whole number").into())
     }
 }
 
@@ -212,7 +213,7 @@ impl Source<'_> {
 ///
 /// # Errors
 /// A sentence in Kafka's words.
-pub fn validate_topic(overrides: &BTreeMap<String, String>) -> Result<(), String> {
+pub fn validate_topic(overrides: &BTreeMap<String, String>) -> Result<(), ConfigError> {
     for (name, value) in overrides {
         let row = topic_row(name).ok_or_else(|| format!("Unknown topic config name: {name}"))?;
         row.check(value)?;
@@ -223,7 +224,8 @@ pub fn validate_topic(overrides: &BTreeMap<String, String>) -> Result<(), String
     {
         return Err(format!(
             "conflict topic config setting min.compaction.lag.ms ({min}) > max.compaction.lag.ms ({max})"
-        ));
+        )
+        .into());
     }
     Ok(())
 }

@@ -5,8 +5,9 @@
 //!
 //! Every listener limits its connections, the time that a client may take, and the memory of bodies: see [`Limits`].
 //!
-//! The server is `hyper` without a framework. `axum` needs `Send` handlers, and services keep their Kafka clients on one
-//! thread. Services route with slice patterns over the decoded path, which a router such as `matchit` would duplicate.
+//! The server is `hyper` without a framework. `axum` needs `Send` handlers, and services keep their Kafka clients on
+//! one thread. Services route with slice patterns over the decoded path, which a router such as `matchit` would
+//! duplicate.
 
 mod body;
 mod connections;

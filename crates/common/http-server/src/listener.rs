@@ -125,8 +125,8 @@ impl Listener {
         self.tls.is_some()
     }
 
-    /// Runs `serve` in a task for each connection, and aborts the tasks that miss a deadline. Returns only if the socket
-    /// cannot be used. Must run inside a `LocalSet`.
+    /// Runs `serve` in a task for each connection, and aborts the tasks that miss a deadline. Returns only if the
+    /// socket cannot be used. Must run inside a `LocalSet`.
     pub async fn accept_all<F>(self, serve: impl Fn(Stream) -> F) -> io::Error
     where
         F: Future<Output = io::Result<()>> + 'static,

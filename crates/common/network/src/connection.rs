@@ -317,7 +317,7 @@ impl<S: Service> Connection<S> {
                 Ok(Some(frame)) => frame,
                 Ok(None) => break,
                 Err(reason) => {
-                    self.enqueue(Slot::Close(reason));
+                    self.enqueue(Slot::Close(reason.into()));
                     return Ok(true);
                 }
             };

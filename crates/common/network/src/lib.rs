@@ -9,6 +9,7 @@
 
 mod config_providers;
 mod connection;
+mod error;
 mod http_client;
 mod listener;
 mod log_limit;
@@ -24,6 +25,7 @@ mod timers;
 mod transport;
 
 pub use config_providers::resolve_placeholders;
+pub use error::ProtocolError;
 pub use http_client::{Form, HttpClient, HttpError, fetch, fetch_from_provider};
 pub use listener::{Acceptor, ConnectionLoop, Listener, Opener};
 pub use options::ListenerOptions;

@@ -11,6 +11,7 @@ use tracing_subscriber::filter::{LevelFilter, Targets};
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, fmt, reload};
+use types::ConfigError;
 
 /// The crates that write log lines. The test below finds one that is missing.
 const LOGGERS: &[&str] = &[
@@ -67,9 +68,9 @@ impl Default for LogLevels {
 }
 
 impl FromStr for LogLevels {
-    type Err = String;
+    type Err = ConfigError;
 
-    fn from_str(text: &str) -> Result<LogLevels, String> {
+    fn from_str(text: &str) -> Result<LogLevels, ConfigError> {
         let mut levels = LogLevels::default();
         for word in text.split(',').map(str::trim).filter(|word| !word.is_empty()) {
             let (logger, level) = word.split_once('=').unwrap_or((ROOT_LOGGER, word));
@@ -84,7 +85,7 @@ impl LogLevels {
     ///
     /// # Errors
     /// A sentence about a logger or a level that does not exist.
-    pub fn set(&mut self, logger: &str, level: &str) -> Result<(), String> {
+    pub fn set(&mut self, logger: &str, level: &str) -> Result<(), ConfigError> {
         check_logger(logger)?;
         let parsed = match level.trim().to_ascii_lowercase().as_str() {
             // Nothing here is worse than an error.
@@ -94,14 +95,20 @@ impl LogLevels {
             "info" => LevelFilter::INFO,
             "debug" => LevelFilter::DEBUG,
             "trace" => LevelFilter::TRACE,
-            _ => return Err(format!("`{}` is no log level: use off, error, warn, info, debug or trace", shown(level))),
+            _ => {
+                return Err(
+                    format!("`{}` is no log level: use off, error, warn, info, debug or trace", shown(level)).into()
+                );
+            }
         };
         if logger == ROOT_LOGGER {
             self.root = parsed;
         } else if self.own.len() < OWN_LEVELS_MAX || self.own.contains_key(logger) {
             self.own.insert(logger.to_owned(), parsed);
         } else {
-            return Err(format!("{OWN_LEVELS_MAX} loggers have a level of their own already: take some back first"));
+            return Err(
+                format!("{OWN_LEVELS_MAX} loggers have a level of their own already: take some back first").into()
+            );
         }
         Ok(())
     }
@@ -110,9 +117,9 @@ impl LogLevels {
     ///
     /// # Errors
     /// A sentence about a logger that does not exist, or about `root`, which always has a level.
-    pub fn unset(&mut self, logger: &str) -> Result<(), String> {
+    pub fn unset(&mut self, logger: &str) -> Result<(), ConfigError> {
         if logger == ROOT_LOGGER {
-            return Err("the root logger cannot be without a level: set it to another one".to_owned());
+            return Err("the root logger cannot be without a level: set it to another one".into());
         }
         check_logger(logger)?;
         self.own.remove(logger);
@@ -155,12 +162,13 @@ impl std::fmt::Display for LogLevels {
     }
 }
 
-fn check_logger(logger: &str) -> Result<(), String> {
+fn check_logger(logger: &str) -> Result<(), ConfigError> {
     let first = logger.split("::").next().unwrap_or_default();
     if logger == ROOT_LOGGER || LOGGERS.contains(&first) {
         return Ok(());
     }
-    Err(format!("there is no logger `{}`: use root, {}, or a module in one of them", shown(logger), LOGGERS.join(", ")))
+    Err(format!("there is no logger `{}`: use root, {}, or a module in one of them", shown(logger), LOGGERS.join(", "))
+        .into())
 }
 
 /// Kafka's name of a level.

@@ -6,6 +6,7 @@
 mod clock;
 mod error_code;
 mod ids;
+mod message_error;
 mod negative_control;
 mod refusal;
 mod rng;
@@ -17,6 +18,7 @@ pub use ids::{
     Awaited, BrokerEpoch, LeaderEpoch, NodeId, Offset, PartitionId, ProducerEpoch, ProducerId, TopicIdPartition,
     TopicPartition,
 };
+pub use message_error::ConfigError;
 pub use negative_control::NegativeControl;
 pub use refusal::Refusal;
 pub use rng::SeededRng;

@@ -16,6 +16,7 @@ use protocol::messages::incremental_alter_configs_request::IncrementalAlterConfi
 use protocol::messages::incremental_alter_configs_response::{self, IncrementalAlterConfigsResponse};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
+use types::ConfigError;
 use types::{ErrorCode, NodeId, Refusal};
 
 mod kind {
@@ -187,7 +188,9 @@ impl Controller {
                     return Err(invalid(format!("{} can only be given to a topic that is being made", Origin::CONFIG)));
                 }
                 InternalTopic::named(name).map_or(Ok(()), |internal| internal.check_configs(&before, values))?;
-                validate_topic(values).and_then(|()| self.check_tiering(&before, values)).map_err(invalid)
+                validate_topic(values)
+                    .and_then(|()| self.check_tiering(&before, values))
+                    .map_err(|error| invalid(error.into()))
             }
             kind::BROKER => self.check_broker_values(name, values),
             kind::CLIENT_METRICS => check_client_metrics(name, values),
@@ -204,7 +207,11 @@ impl Controller {
                     self.check_group_bounds(key, value)?;
                     self.check_group_choice(key, value.trim())
                 };
-                values.iter().try_for_each(check).and_then(|()| self.check_group_sessions(values)).map_err(invalid)
+                values
+                    .iter()
+                    .try_for_each(check)
+                    .and_then(|()| self.check_group_sessions(values))
+                    .map_err(|error| invalid(error.into()))
             }
             other => {
                 let why = format!("Configs of resource type {other} cannot be changed on this node.");
@@ -214,7 +221,7 @@ impl Controller {
     }
 
     /// Checks a topic's configs for tiered storage, and the change from those that it has.
-    pub(crate) fn check_tiering(&self, before: &Values, topic: &Values) -> Result<(), String> {
+    pub(crate) fn check_tiering(&self, before: &Values, topic: &Values) -> Result<(), ConfigError> {
         let of_all =
             |name: &str| self.image.configs(kind::BROKER, "").find(|(key, _)| *key == name).map(|(_, value)| value);
         let node = |name: &str| of_all(name).or_else(|| self.settings.node_configs.get(name).map(String::as_str));
@@ -222,7 +229,7 @@ impl Controller {
     }
 
     /// A group's session and heartbeat stay between the bounds that the brokers set for them (KIP-848).
-    pub(crate) fn check_group_bounds(&self, key: &str, value: &str) -> Result<(), String> {
+    pub(crate) fn check_group_bounds(&self, key: &str, value: &str) -> Result<(), ConfigError> {
         let Some((kind, rest)) = key.split_once('.') else { return Ok(()) };
         let Ok(number) = value.trim().parse::<i64>() else { return Ok(()) };
         let bound = |which: &str| {
@@ -231,10 +238,10 @@ impl Controller {
         };
         match (bound("min"), bound("max")) {
             (Some((min, name)), _) if number < min => {
-                Err(format!("{key} must be greater than or equal to {name}, which is {min}"))
+                Err(format!("{key} must be greater than or equal to {name}, which is {min}").into())
             }
             (_, Some((max, name))) if number > max => {
-                Err(format!("{key} must be less than or equal to {name}, which is {max}"))
+                Err(format!("{key} must be less than or equal to {name}, which is {max}").into())
             }
             _ => Ok(()),
         }
@@ -247,7 +254,7 @@ impl Controller {
     }
 
     /// A session is longer than the time between two heartbeats, be they the group's own or the brokers'.
-    fn check_group_sessions(&self, values: &Values) -> Result<(), String> {
+    fn check_group_sessions(&self, values: &Values) -> Result<(), ConfigError> {
         for kind in ["consumer", "share", "streams"] {
             let (session, heartbeat) = (format!("{kind}.session.timeout.ms"), format!("{kind}.heartbeat.interval.ms"));
             if !values.contains_key(&session) && !values.contains_key(&heartbeat) {
@@ -258,18 +265,18 @@ impl Controller {
                 text?.trim().parse::<i64>().ok()
             };
             if in_force(&session).zip(in_force(&heartbeat)).is_some_and(|(session, heartbeat)| session <= heartbeat) {
-                return Err(format!("{session} must be greater than {heartbeat}"));
+                return Err(format!("{session} must be greater than {heartbeat}").into());
             }
         }
         Ok(())
     }
 
     /// The brokers' word on a group's config, where it has bounds of another shape.
-    fn check_group_choice(&self, key: &str, value: &str) -> Result<(), String> {
+    fn check_group_choice(&self, key: &str, value: &str) -> Result<(), ConfigError> {
         let node = |name: &str| self.node_config(name).unwrap_or_default();
         match key {
             "streams.assignor.name" if !words(node("group.streams.assignors")).any(|known| known == value) => {
-                Err(format!("{key} must be one of group.streams.assignors: {}", node("group.streams.assignors")))
+                Err(format!("{key} must be one of group.streams.assignors: {}", node("group.streams.assignors")).into())
             }
             "streams.num.standby.replicas" => {
                 let max = node("group.streams.max.standby.replicas");
@@ -277,7 +284,7 @@ impl Controller {
                 if fits {
                     Ok(())
                 } else {
-                    Err(format!("{key} must be at most {max}, group.streams.max.standby.replicas"))
+                    Err(format!("{key} must be at most {max}, group.streams.max.standby.replicas").into())
                 }
             }
             _ => Ok(()),

@@ -3,6 +3,7 @@
 use crate::load::Loaded;
 use config::NodeConfig;
 use protocol::metadata_record::MetadataRecord;
+use types::ConfigError;
 use types::NodeId;
 
 impl Loaded {
@@ -10,12 +11,12 @@ impl Loaded {
     ///
     /// # Errors
     /// The cause and the fix: a voter is no controller any more, or too many voters were added at once.
-    pub fn check_fit(&self, config: &NodeConfig) -> Result<(), String> {
+    pub fn check_fit(&self, config: &NodeConfig) -> Result<(), ConfigError> {
         if config.roles.controller { self.check_newcomers(config) } else { self.check_no_voter() }
     }
 
     /// A voter without a listener for controllers would win elections, and then nobody could fetch from it.
-    fn check_no_voter(&self) -> Result<(), String> {
+    fn check_no_voter(&self) -> Result<(), ConfigError> {
         let node = self.node;
         if !self.quorum.has_voter(node, self.nodes.directory_id) {
             return Ok(());
@@ -23,12 +24,13 @@ impl Loaded {
         Err(format!(
             "node {node} is a voter by its metadata, and process.roles lacks `controller`: start it as a controller \
              once more, run `thalweg cluster remove-controller {node}`, and change its roles then"
-        ))
+        )
+        .into())
     }
 
     /// Refuses a `controller.quorum.voters` whose new voters are a majority by themselves. They would elect a leader
     /// with an empty log, and this node would lose its metadata or go on as a second cluster.
-    fn check_newcomers(&self, config: &NodeConfig) -> Result<(), String> {
+    fn check_newcomers(&self, config: &NodeConfig) -> Result<(), ConfigError> {
         let is_static = self.quorum.voter_history().latest().kraft_version == 0;
         // A quorum that has become dynamic ignores the line, which may still name controllers that have left.
         let is_known = |node: NodeId| match is_static {
@@ -47,7 +49,8 @@ impl Loaded {
         Err(format!(
             "controller.quorum.voters adds {new:?}, which could elect a leader without this node's metadata: {cure}. \
              `thalweg cluster add-controller` then adds one voter at a time"
-        ))
+        )
+        .into())
     }
 
     fn has_registered(&self, node: NodeId) -> bool {

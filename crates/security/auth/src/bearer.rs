@@ -7,6 +7,7 @@
 //! Signatures are verified with `ring`, which TLS uses too. The `jsonwebtoken` crate does not fit: it needs a second
 //! cryptography stack of about 15 crates, and it reads the system clock, which the simulator replaces.
 
+use crate::error::AuthError;
 use base64::Engine;
 use base64::engine::general_purpose::URL_SAFE_NO_PAD;
 use ring::signature::{self, RsaPublicKeyComponents, UnparsedPublicKey};
@@ -68,35 +69,35 @@ impl BearerRules {
     ///
     /// # Errors
     /// What is wrong with it, for the node's own log. The token is not in it.
-    pub fn check(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<BearerToken, String> {
+    pub fn check(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<BearerToken, AuthError> {
         let (signed, signature) = token.rsplit_once('.').ok_or("it is no JSON web token")?;
         let (header, claims) = signed.split_once('.').ok_or("it is no JSON web token")?;
         let header = json(header).ok_or("its header cannot be read")?;
         let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| "its signature cannot be read")?;
         // RFC 7515, 4.1.11: an extension that must be understood, and is not.
         if header.get("crit").is_some() {
-            return Err("its header has an extension that is not known".to_owned());
+            return Err("its header has an extension that is not known".into());
         }
         keys.check(&header, signed.as_bytes(), &signature)?;
         let claims = json(claims).ok_or("its claims cannot be read")?;
         self.check_claims(&claims, now_ms)
     }
 
-    fn check_claims(&self, claims: &Value, now_ms: i64) -> Result<BearerToken, String> {
+    fn check_claims(&self, claims: &Value, now_ms: i64) -> Result<BearerToken, AuthError> {
         let skew_ms = self.clock_skew_seconds.saturating_mul(1000);
         let time = |name: &str| claims.get(name).and_then(Value::as_f64).map(|seconds| (seconds * 1000.0) as i64);
         let ends_ms = time("exp").ok_or("it has no end (exp)")?;
         if ends_ms.saturating_add(skew_ms) <= now_ms {
-            return Err("it has expired".to_owned());
+            return Err("it has expired".into());
         }
         let begins_ms =
             time("nbf").into_iter().chain(time("iat")).max().ok_or("it does not say when it was made (iat)")?;
         if begins_ms.saturating_sub(skew_ms) > now_ms {
-            return Err("it is not valid yet".to_owned());
+            return Err("it is not valid yet".into());
         }
         let issuer = claims.get("iss").and_then(Value::as_str);
         if self.issuer.is_some() && issuer != self.issuer.as_deref() {
-            return Err("it was issued by another (iss)".to_owned());
+            return Err("it was issued by another (iss)".into());
         }
         let is_meant =
             |audience: &Value| audience.as_str().is_some_and(|name| self.audiences.iter().any(|own| own == name));
@@ -106,7 +107,7 @@ impl BearerRules {
             None => false,
         };
         if !self.audiences.is_empty() && !for_us {
-            return Err("it is meant for others (aud)".to_owned());
+            return Err("it is meant for others (aud)".into());
         }
         let principal = claims.get(&self.subject_claim).and_then(Value::as_str).map(str::trim);
         let principal = principal.filter(|name| !name.is_empty());
@@ -151,28 +152,32 @@ impl KeySet {
     ///
     /// # Errors
     /// When it is none, or has no key that can be used.
-    pub fn parse(text: &[u8]) -> Result<KeySet, String> {
+    pub fn parse(text: &[u8]) -> Result<KeySet, AuthError> {
         let set: Value = serde_json::from_slice(text).map_err(|error| format!("it is no JSON: {error}"))?;
         let keys = set.get("keys").and_then(Value::as_array).ok_or("it has no `keys`")?;
         let keys: Vec<ProviderKey> = keys.iter().filter_map(provider_key).collect();
         match keys.len() {
-            0 => Err("it has no RSA, EC or Ed25519 key for signatures".to_owned()),
+            0 => Err("it has no RSA, EC or Ed25519 key for signatures".into()),
             1..=KEYS_MAX => Ok(KeySet(keys)),
-            count => Err(format!("it has {count} keys, and at most {KEYS_MAX} are read")),
+            count => Err(format!("it has {count} keys, and at most {KEYS_MAX} are read").into()),
         }
     }
 
-    fn check(&self, header: &Value, signed: &[u8], signature: &[u8]) -> Result<(), String> {
+    fn check(&self, header: &Value, signed: &[u8], signature: &[u8]) -> Result<(), AuthError> {
         let algorithm = header.get("alg").and_then(Value::as_str).ok_or("its header names no algorithm")?;
         let id = header.get("kid").and_then(Value::as_str);
         let mut fitting = self.0.iter().filter(|key| {
             (id.is_none() || key.id.as_deref() == id) && key.algorithm.as_deref().is_none_or(|only| only == algorithm)
         });
         if fitting.clone().next().is_none() {
-            return Err("the provider has no key for it".to_owned());
+            return Err("the provider has no key for it".into());
         }
         let is_signed = fitting.any(|key| key.material.verifies(algorithm, signed, signature));
-        if is_signed { Ok(()) } else { Err(format!("its signature ({}) is not the provider's", shown(algorithm))) }
+        if is_signed {
+            Ok(())
+        } else {
+            Err(format!("its signature ({}) is not the provider's", shown(algorithm)).into())
+        }
     }
 }
 

@@ -12,6 +12,7 @@ use pkcs12::kdf::{Pkcs12KeyType, derive_key_utf8};
 use pkcs12::pbe_params::{EncryptedPrivateKeyInfo, Pkcs12PbeParams};
 use ring::digest;
 use subtle::ConstantTimeEq;
+use types::ConfigError;
 
 /// More iterations would only delay startup: keytool uses 10,000, and openssl up to 600,000.
 const ITERATIONS_MAX: u32 = 10_000_000;
@@ -23,7 +24,7 @@ const UNSUPPORTED: &str =
     "its private key uses an unsupported encryption: convert it with `openssl pkcs8 -topk8 -v2 aes-256-cbc`";
 
 /// Decrypts a PKCS #8 `EncryptedPrivateKeyInfo`.
-pub(crate) fn private_key(der: &[u8], password: &Secret) -> Result<Vec<u8>, String> {
+pub(crate) fn private_key(der: &[u8], password: &Secret) -> Result<Vec<u8>, ConfigError> {
     let info = EncryptedPrivateKeyInfo::from_der(der).map_err(|_| UNSUPPORTED)?;
     let (algorithm, encrypted) = (info.encryption_algorithm, info.encrypted_data.as_bytes());
     let key = match algorithm.oid {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt;
+use types::ConfigError;
 
 /// One login module with its options. Passwords are among them, so `Debug` shows none.
 #[derive(Clone, PartialEq, Eq)]
@@ -41,12 +42,12 @@ impl LoginModule {
 ///
 /// # Errors
 /// What is wrong, without the text: a password may stand in it.
-pub fn login_module(text: &str) -> Result<LoginModule, String> {
+pub fn login_module(text: &str) -> Result<LoginModule, ConfigError> {
     let mut words = Words(text);
     let class = words.next()?.filter(|word| !word.quoted).ok_or("it names no login module")?.text;
     let flag = words.next()?.map(|word| word.text.to_ascii_lowercase()).unwrap_or_default();
     if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
-        return Err(format!("`required` has to stand after {class}"));
+        return Err(format!("`required` has to stand after {class}").into());
     }
     let mut options = BTreeMap::new();
     loop {
@@ -80,7 +81,7 @@ impl Word {
 struct Words<'t>(&'t str);
 
 impl Words<'_> {
-    fn next(&mut self) -> Result<Option<Word>, String> {
+    fn next(&mut self) -> Result<Option<Word>, ConfigError> {
         self.0 = self.0.trim_start();
         let Some(first) = self.0.chars().next() else { return Ok(None) };
         if first == '"' || first == '\'' {
@@ -96,7 +97,7 @@ impl Words<'_> {
         Ok(Some(Word { text: word.to_owned(), quoted: false }))
     }
 
-    fn quoted(&mut self, quote: char) -> Result<Word, String> {
+    fn quoted(&mut self, quote: char) -> Result<Word, ConfigError> {
         let mut text = String::new();
         let mut chars = self.0[1..].char_indices();
         while let Some((at, c)) = chars.next() {
@@ -115,7 +116,7 @@ impl Words<'_> {
                 c => text.push(c),
             }
         }
-        Err("a value has no closing quote".to_owned())
+        Err("a value has no closing quote".into())
     }
 }
 

@@ -9,6 +9,7 @@ mod pkcs12;
 use crate::distinguished_name::is_issuer_of;
 use crate::secret::Secret;
 use std::fmt;
+use types::ConfigError;
 
 /// The kind of a store that a config names.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -24,11 +25,11 @@ impl StoreKind {
     ///
     /// # Errors
     /// When there is no such kind.
-    pub fn parse(name: &str) -> Result<StoreKind, String> {
+    pub fn parse(name: &str) -> Result<StoreKind, ConfigError> {
         match name.to_ascii_uppercase().as_str() {
             "PEM" => Ok(StoreKind::Pem),
             "JKS" | "PKCS12" => Ok(StoreKind::Java),
-            _ => Err(format!("{name} is no kind of store: there are PEM, PKCS12 and JKS")),
+            _ => Err(format!("{name} is no kind of store: there are PEM, PKCS12 and JKS").into()),
         }
     }
 }
@@ -67,7 +68,7 @@ impl KeyStore {
         kind: StoreKind,
         password: Option<&Secret>,
         key_password: Option<&Secret>,
-    ) -> Result<KeyStore, String> {
+    ) -> Result<KeyStore, ConfigError> {
         match (kind, bytes) {
             (StoreKind::Pem, _) => pem::read(bytes, key_password.or(password)),
             (StoreKind::Java, [0xfe, 0xed, 0xfe, 0xed, ..]) => jks::read(bytes, password, key_password),
@@ -76,9 +77,9 @@ impl KeyStore {
                 Err("it is a JCEKS store: make it PKCS12 with `keytool -importkeystore -deststoretype PKCS12`".into())
             }
             (StoreKind::Java, _) if bytes.trim_ascii_start().starts_with(b"-----BEGIN") => {
-                Err("it holds PEM text: set the store's type to PEM".to_owned())
+                Err("it holds PEM text: set the store's type to PEM".into())
             }
-            (StoreKind::Java, _) => Err("it is neither a PKCS12 nor a JKS store".to_owned()),
+            (StoreKind::Java, _) => Err("it is neither a PKCS12 nor a JKS store".into()),
         }
     }
 }

@@ -3,6 +3,7 @@
 //! A refusal says to a client what Kafka says, and never which of name and password was wrong.
 
 use crate::bearer::{self, BearerToken};
+use crate::error::AuthError;
 use crate::mechanism::Mechanism;
 use crate::plain;
 use crate::scram::{Challenge, Client, ClientFirst, ScramCredential, ScramHash};
@@ -23,7 +24,7 @@ pub trait Accounts {
     ///
     /// # Errors
     /// Why it is not good, for the node's own log.
-    fn bearer(&self, token: &str) -> Result<BearerToken, String>;
+    fn bearer(&self, token: &str) -> Result<BearerToken, AuthError>;
 
     /// Text that was never used: printable, without a comma.
     fn nonce(&self) -> String;
@@ -173,7 +174,7 @@ impl ServerLogin {
                 Ok(Step::Done(Vec::new(), Authenticated { user, ends_ms: Some(ends_ms), by_token: false }))
             }
             Err(why) => {
-                self.state = State::BearerRefused(why);
+                self.state = State::BearerRefused(why.into());
                 Ok(Step::Continue(bearer::REFUSED.as_bytes().to_vec()))
             }
         }
@@ -233,7 +234,7 @@ impl ClientLogin {
     ///
     /// # Errors
     /// When the credentials are of another kind than the mechanism's.
-    pub fn new(mechanism: Mechanism, credentials: &Credentials, nonce: &str) -> Result<ClientLogin, String> {
+    pub fn new(mechanism: Mechanism, credentials: &Credentials, nonce: &str) -> Result<ClientLogin, AuthError> {
         let state = match (mechanism, credentials) {
             (Mechanism::Plain, Credentials::Password { user, password, .. }) => {
                 ClientState::Once(plain::message(user, password.reveal()))
@@ -243,10 +244,10 @@ impl ClientLogin {
             }
             (Mechanism::OauthBearer, Credentials::Bearer(token)) => ClientState::Once(bearer::message(token.reveal())),
             (Mechanism::OauthBearer, Credentials::Password { .. }) => {
-                return Err("OAUTHBEARER needs a token, and there are a name and a password".to_owned());
+                return Err("OAUTHBEARER needs a token, and there are a name and a password".into());
             }
             (Mechanism::Plain | Mechanism::Scram(_), Credentials::Bearer(_)) => {
-                return Err(format!("{mechanism} needs a name and a password, and there is a token"));
+                return Err(format!("{mechanism} needs a name and a password, and there is a token").into());
             }
         };
         Ok(ClientLogin(state))
@@ -265,7 +266,7 @@ impl ClientLogin {
     ///
     /// # Errors
     /// Why the server is not to be trusted, or has refused.
-    pub fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, String> {
+    pub fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, AuthError> {
         match &mut self.0 {
             ClientState::Once(_) if message.is_empty() => Ok(None),
             // RFC 7628: the server's refusal has to be acknowledged before it says so with an error.

@@ -4,6 +4,7 @@
 //! fits the whole name counts.
 
 use regex::Regex;
+use types::ConfigError;
 
 /// The rules of a listener.
 #[derive(Clone, Debug)]
@@ -27,7 +28,7 @@ impl MappingRules {
     ///
     /// # Errors
     /// The rule that is wrong, and why.
-    pub fn parse(text: &str) -> Result<MappingRules, String> {
+    pub fn parse(text: &str) -> Result<MappingRules, ConfigError> {
         let mut rules = Vec::new();
         let mut rest = text.trim();
         while !rest.is_empty() {
@@ -37,7 +38,7 @@ impl MappingRules {
             rest = match after.strip_prefix(',') {
                 Some(next) => next.trim_start(),
                 None if after.is_empty() => after,
-                None => return Err(format!("a comma is missing before `{after}`")),
+                None => return Err(format!("a comma is missing before `{after}`").into()),
             };
         }
         if rules.is_empty() {
@@ -63,7 +64,7 @@ impl MappingRules {
     }
 }
 
-fn parse_rule(text: &str) -> Result<(Rule, &str), String> {
+fn parse_rule(text: &str) -> Result<(Rule, &str), ConfigError> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
         return Ok((Rule::AsItIs, rest));
     }

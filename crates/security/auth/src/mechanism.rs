@@ -2,6 +2,7 @@
 
 use crate::scram::ScramHash;
 use std::fmt;
+use types::ConfigError;
 
 /// A SASL mechanism.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -38,14 +39,14 @@ impl Mechanism {
     ///
     /// # Errors
     /// A sentence that names those that there are. Kerberos gets one of its own.
-    pub fn parse(name: &str) -> Result<Mechanism, String> {
+    pub fn parse(name: &str) -> Result<Mechanism, ConfigError> {
         let known = Mechanism::ALL.into_iter().find(|mechanism| mechanism.name() == name);
-        known.ok_or_else(|| match name {
+        Ok(known.ok_or_else(|| match name {
             "GSSAPI" => {
                 "GSSAPI (Kerberos) is not served: set the mechanism to SCRAM-SHA-512, OAUTHBEARER or PLAIN".into()
             }
             _ => format!("{name} is no SASL mechanism: there are PLAIN, SCRAM-SHA-256, SCRAM-SHA-512 and OAUTHBEARER"),
-        })
+        })?)
     }
 }
 

@@ -1,5 +1,7 @@
 //! PLAIN (RFC 4616): one message with the name and the password.
 
+use crate::error::AuthError;
+
 /// The message of a client.
 pub(crate) fn message(user: &str, password: &str) -> Vec<u8> {
     format!("\0{user}\0{password}").into_bytes()
@@ -15,17 +17,17 @@ pub(crate) struct Message<'a> {
 }
 
 /// Splits a message. The errors are Kafka's.
-pub(crate) fn parse(message: &[u8]) -> Result<Message<'_>, String> {
+pub(crate) fn parse(message: &[u8]) -> Result<Message<'_>, AuthError> {
     let text = std::str::from_utf8(message).map_err(|_| "Invalid SASL/PLAIN response: it is not UTF-8".to_owned())?;
     let parts: Vec<&str> = text.splitn(4, '\0').collect();
     let [authorization_id, user, password] = parts[..] else {
-        return Err(format!("Invalid SASL/PLAIN response: expected 3 tokens, got {}", parts.len()));
+        return Err(format!("Invalid SASL/PLAIN response: expected 3 tokens, got {}", parts.len()).into());
     };
     if user.is_empty() {
-        return Err("Authentication failed: username not specified".to_owned());
+        return Err("Authentication failed: username not specified".into());
     }
     if password.is_empty() {
-        return Err("Authentication failed: password not specified".to_owned());
+        return Err("Authentication failed: password not specified".into());
     }
     Ok(Message { authorization_id, user, password })
 }

@@ -3,6 +3,7 @@
 //! The server keeps no password but a [`ScramCredential`], which the metadata log holds. Kafka sends names and
 //! passwords as they are, without SASLprep.
 
+use crate::error::AuthError;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
 use ring::{digest, hmac, pbkdf2};
@@ -252,7 +253,7 @@ impl Client {
     }
 
     /// Answers the server's first message, and checks its second one, which has no answer.
-    pub(crate) fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, String> {
+    pub(crate) fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, AuthError> {
         let text = std::str::from_utf8(message).map_err(|_| "its SCRAM message is not text".to_owned())?;
         if let Some(expected) = &self.expected {
             return match text == expected {
@@ -267,7 +268,8 @@ impl Client {
         if !in_bounds {
             return Err(format!(
                 "it asks for {iterations} rounds, and {ITERATIONS_MIN} to {ITERATIONS_MAX} are allowed"
-            ));
+            )
+            .into());
         }
         let salted = self.hash.salted_password(self.password.reveal(), &salt, iterations);
         let without_proof = format!("c={},r={nonce}", STANDARD.encode(NO_BINDING));

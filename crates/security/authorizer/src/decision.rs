@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::net::IpAddr;
 use std::sync::Arc;
+use types::ConfigError;
 
 /// The users that may do everything, as `super.users` names them.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -16,13 +17,13 @@ impl SuperUsers {
     ///
     /// # Errors
     /// An entry that is no principal: such a user would be none.
-    pub fn parse(text: &str) -> Result<Self, String> {
+    pub fn parse(text: &str) -> Result<Self, ConfigError> {
         let entries = text.split(';').map(str::trim).filter(|entry| !entry.is_empty());
         let known = |entry: &str| match Principal::parse(entry) {
             Some(principal) if !principal.kind.is_empty() && !principal.name.is_empty() => Ok(Box::from(entry)),
             _ => Err(format!("`{entry}` in super.users is not KIND:NAME, such as User:admin")),
         };
-        entries.map(known).collect::<Result<_, _>>().map(Self)
+        Ok(entries.map(known).collect::<Result<_, _>>().map(Self)?)
     }
 
     fn has(&self, principal: Principal<'_>) -> bool {

@@ -1,6 +1,7 @@
 //! The host of an ACL: `*`, an address, or since Kafka 4.4 a range of addresses.
 
 use std::net::IpAddr;
+use types::ConfigError;
 
 /// The hosts that an ACL holds for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -38,12 +39,13 @@ impl Host {
     }
 
     /// Refuses nothing, and what was meant to be a range and is none, as Kafka 4.4.0 does.
-    pub(crate) fn check(text: &str) -> Result<(), String> {
+    pub(crate) fn check(text: &str) -> Result<(), ConfigError> {
         match Host::parse(text) {
-            Host::Nowhere if text.is_empty() => Err("Host pattern cannot be null or empty".to_owned()),
+            Host::Nowhere if text.is_empty() => Err("Host pattern cannot be null or empty".into()),
             Host::Nowhere if text.contains('/') => Err(format!(
                 "Invalid CIDR notation '{text}': a range of addresses is written as 10.0.0.0/8 or fd00::/8"
-            )),
+            )
+            .into()),
             _ => Ok(()),
         }
     }

@@ -5,6 +5,7 @@
 
 use crate::json::{self, Step};
 use std::borrow::Cow;
+use types::ConfigError;
 
 /// Stands for what is hidden, also in JSON.
 const HIDDEN: &[u8] = b"\"(hidden)\"";
@@ -34,7 +35,7 @@ impl Masks {
     ///
     /// # Errors
     /// When it is none, with what a rule looks like.
-    pub fn add(&mut self, rule: &str) -> Result<(), String> {
+    pub fn add(&mut self, rule: &str) -> Result<(), ConfigError> {
         let wrong =
             || format!("`{rule}` is not TOPIC:value.FIELD, TOPIC:key or TOPIC:header.NAME; a topic may end in *");
         let (topic, place) = rule.rsplit_once(':').filter(|(topic, _)| !topic.is_empty()).ok_or_else(wrong)?;
@@ -42,11 +43,11 @@ impl Masks {
         let has_gap = place.split('.').any(str::is_empty);
         let steps = || path.split('.').filter(|name| !name.is_empty()).map(|name| Step::Field(name.to_owned()));
         let part = match part {
-            _ if has_gap => return Err(wrong()),
+            _ if has_gap => return Err(wrong().into()),
             "key" => Part::Key(steps().collect()),
             "value" => Part::Value(steps().collect()),
             "header" if !path.is_empty() => Part::Header(path.to_owned()),
-            _ => return Err(wrong()),
+            _ => return Err(wrong().into()),
         };
         self.0.push((topic.to_owned(), part));
         Ok(())

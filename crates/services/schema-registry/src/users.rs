@@ -35,8 +35,8 @@ pub struct AuthConfig {
     pub anonymous: Anonymous,
     /// How names, passwords and tokens are checked. Without it, they are ignored.
     pub logins: Option<Logins>,
-    /// The node's own connection, for a service that a node has started. With it, requests are authorized for the user's real
-    /// address. Without it, the brokers see the address of the service.
+    /// The node's own connection, for a service that a node has started. With it, requests are authorized for the
+    /// user's real address. Without it, the brokers see the address of the service.
     pub node: Option<Cluster>,
     /// Is told of each decision on a user's rights.
     pub audit: Option<Audit>,
@@ -235,7 +235,7 @@ impl Users {
         let what = if is_password { "a name and a password" } else { "a token" };
         let mut last = Refusal::new(401, format!("nobody logs in to the cluster with {what}"));
         for way in logins.ways.iter().filter(|way| way.is_by_password() == is_password) {
-            let channel = self.channel(way.of(credentials).map_err(unavailable)?);
+            let channel = self.channel(way.of(credentials).map_err(|error| unavailable(error.into()))?);
             for address in logins.bootstrap.split(',') {
                 match Channel::connect(address.trim(), channel.clone()).await {
                     Ok(_) => return Ok(Cluster { bootstrap: logins.bootstrap.clone(), security: channel.security }),

@@ -78,8 +78,8 @@ impl Accounts for Ann {
     fn delegation_token(&self, _: ScramHash, _: &str) -> Option<(String, ScramCredential, i64)> {
         None
     }
-    fn bearer(&self, _: &str) -> Result<BearerToken, String> {
-        Err("no tokens".to_owned())
+    fn bearer(&self, _: &str) -> Result<BearerToken, auth::AuthError> {
+        Err("no tokens".into())
     }
     fn nonce(&self) -> String {
         "server".to_owned()

@@ -61,6 +61,11 @@ impl fmt::Display for InText<'_> {
     }
 }
 
+::types::message_error! {
+    /// A schema could not be found, or a value does not fit its format.
+    pub struct FormatError
+}
+
 #[cfg(test)]
 mod tests {
     use super::Refused;

@@ -44,6 +44,7 @@ mod types;
 mod value;
 
 pub use ast::Steer;
+pub use error::FormatError;
 pub use error::{InText, Refused};
 pub use formats::{Format, Schemas, TestRegistry, WrittenSchema};
 pub use infer::Sample;

@@ -30,3 +30,9 @@ impl Error {
         Error::Said(sentence.to_string())
     }
 }
+
+impl From<sql_planner::FormatError> for Error {
+    fn from(error: sql_planner::FormatError) -> Error {
+        Error::said(error)
+    }
+}

@@ -10,6 +10,7 @@ use parking_lot::Mutex;
 use schema_formats::Schema;
 use schema_formats::rest::{Needed, Of};
 use serde::{Deserialize, Serialize};
+use sql_planner::FormatError;
 use sql_planner::{Catalog, Persistent, Schemas, WrittenSchema};
 use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
@@ -76,7 +77,7 @@ impl Permissions {
 
     /// Requires what the schema registry would require for an operation on `subject`.
     pub(crate) fn require_on_subject(&self, operation: Operation, subject: &str) -> Result<(), Error> {
-        let state = self.schemas.state().map_err(Error::Said)?;
+        let state = self.schemas.state().map_err(|error| Error::Said(error.into()))?;
         Needed::on_subject(&state, operation, subject).iter().try_for_each(|needed| self.require_needed(needed))
     }
 
@@ -104,35 +105,35 @@ impl Permissions {
 struct UserSchemas {
     permissions: Permissions,
     /// Whether the user may read a schema, by ID. A query looks up a schema for every record.
-    readable: Mutex<BTreeMap<i32, Result<(), String>>>,
+    readable: Mutex<BTreeMap<i32, Result<(), FormatError>>>,
 }
 
 impl UserSchemas {
-    fn require_subject(&self, subject: &str) -> Result<(), String> {
-        self.permissions.require_on_subject(Operation::Describe, subject).map_err(|error| error.to_string())
+    fn require_subject(&self, subject: &str) -> Result<(), FormatError> {
+        Ok(self.permissions.require_on_subject(Operation::Describe, subject).map_err(|error| error.to_string())?)
     }
 }
 
 impl Schemas for UserSchemas {
-    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, String> {
+    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError> {
         let Some(schema) = self.permissions.schemas.by_id(id)? else { return Ok(None) };
         let readable = match self.readable.lock().entry(id) {
             Entry::Occupied(known) => known.get().clone(),
             Entry::Vacant(unknown) => {
                 let needed = Needed::on_resolved_schema(&self.permissions.schemas.state()?, id);
                 let allowed = needed.iter().try_for_each(|needed| self.permissions.require_needed(needed));
-                unknown.insert(allowed.map_err(|error| error.to_string())).clone()
+                unknown.insert(Ok(allowed.map_err(|error| error.to_string())?)).clone()
             }
         };
         readable.map(|()| Some(schema))
     }
 
-    fn latest_id(&self, subject: &str) -> Result<Option<i32>, String> {
+    fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError> {
         self.require_subject(subject)?;
         self.permissions.schemas.latest_id(subject)
     }
 
-    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, String> {
+    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, FormatError> {
         self.require_subject(&schema.subject)?;
         self.permissions.schemas.id_of(schema)
     }

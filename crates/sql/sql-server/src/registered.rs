@@ -9,6 +9,7 @@ pub use remote::RemoteRegistry;
 use schema_formats::Schema;
 use schema_formats::registry::{Change, NewSchema, State, WhichVersion};
 use schema_registry::{Cluster, Follower};
+use sql_planner::FormatError;
 use sql_planner::{Schemas, WrittenSchema};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -39,8 +40,8 @@ impl Cache {
     fn get(
         &mut self,
         id: i32,
-        fetch: impl FnOnce() -> Result<Option<Schema>, String>,
-    ) -> Result<Option<Arc<Schema>>, String> {
+        fetch: impl FnOnce() -> Result<Option<Schema>, FormatError>,
+    ) -> Result<Option<Arc<Schema>>, FormatError> {
         if let Some(known) = self.parsed.get(&id) {
             return Ok(Some(Arc::clone(known)));
         }
@@ -104,7 +105,7 @@ impl Registrar<'_> {
                 let changed = schema_registry::Schemas::open(client.clone()).change(registration(schema)).await;
                 changed.map(drop).map_err(|refusal| refusal.message)
             }
-            Registrar::Remote(remote) => remote.register(schema),
+            Registrar::Remote(remote) => Ok(remote.register(schema)?),
         };
         registered.map_err(|why| Error::said(format!("the schema of {} is refused: {why}", schema.subject)))
     }
@@ -116,7 +117,7 @@ impl Registrar<'_> {
                 let state = schema_registry::Schemas::open(client.clone()).read().await;
                 state.map(|state| latest_id(&state, &schema.subject)).map_err(|refusal| unreadable(&refusal.message))
             }
-            Registrar::Remote(remote) => remote.latest_id(&schema.subject),
+            Registrar::Remote(remote) => Ok(remote.latest_id(&schema.subject)?),
         };
         if latest.map_err(Error::said)?.is_some() { Ok(()) } else { self.register(schema).await }
     }
@@ -138,26 +139,26 @@ impl Registered {
         Registered { follower: Follower::new(cluster), cache: Mutex::default() }
     }
 
-    pub(crate) fn state(&self) -> Result<State, String> {
-        self.follower.read().map_err(|why| unreadable(&why))
+    pub(crate) fn state(&self) -> Result<State, FormatError> {
+        Ok(self.follower.read().map_err(|why| unreadable(&why))?)
     }
 }
 
 impl Schemas for Registered {
-    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, String> {
+    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError> {
         self.cache.lock().get(id, || {
             let state = self.state()?;
             // The only refusal is that there is no such id.
             let Ok(version) = state.by_id(id, None) else { return Ok(None) };
-            state.schema(version).map(Some).map_err(|refusal| refusal.message)
+            Ok(state.schema(version).map(Some).map_err(|refusal| refusal.message)?)
         })
     }
 
-    fn latest_id(&self, subject: &str) -> Result<Option<i32>, String> {
+    fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError> {
         Ok(latest_id(&self.state()?, subject))
     }
 
-    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, String> {
+    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, FormatError> {
         let state = self.state()?;
         // A registration that is refused, or that would write a record, is that of a schema which is not there.
         let known = state.decide(&registration(schema)).ok().filter(|decision| decision.records.is_empty());

@@ -10,6 +10,7 @@ use object_store::{BackoffConfig, ObjectStore, RetryConfig};
 use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
+use types::ConfigError;
 
 /// Attempts of a request that failed for a reason that may pass.
 const RETRIES: usize = 3;
@@ -18,7 +19,7 @@ const RETRIES: usize = 3;
 ///
 /// # Errors
 /// When the folder cannot be made, or the settings contradict each other.
-pub(crate) fn open(backend: &Backend, timeout: Duration) -> Result<Arc<dyn ObjectStore>, String> {
+pub(crate) fn open(backend: &Backend, timeout: Duration) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     let retry = RetryConfig { max_retries: RETRIES, retry_timeout: timeout, backoff: BackoffConfig::default() };
     match backend {
         Backend::Folder(path) => folder(path),
@@ -28,14 +29,14 @@ pub(crate) fn open(backend: &Backend, timeout: Duration) -> Result<Arc<dyn Objec
     }
 }
 
-fn folder(path: &Path) -> Result<Arc<dyn ObjectStore>, String> {
+fn folder(path: &Path) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     std::fs::create_dir_all(path).map_err(|error| format!("{} cannot be made: {error}", path.display()))?;
     let folder = LocalFileSystem::new_with_prefix(path).map_err(|error| error.to_string())?;
     // Local segments are removed once their copy is there, so the copy has to be on disk.
     Ok(Arc::new(folder.with_fsync(true).with_automatic_cleanup(true)))
 }
 
-fn s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, String> {
+fn s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     let Backend::S3 { bucket, region, endpoint, path_style, key, token } = backend else {
         unreachable!("only asked for S3");
     };
@@ -66,7 +67,7 @@ fn s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, Str
     Ok(Arc::new(builder.build().map_err(|error| error.to_string())?))
 }
 
-fn azure(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, String> {
+fn azure(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     let Backend::Azure { container, account, key, sas, endpoint } = backend else {
         unreachable!("only asked for Azure");
     };
@@ -89,7 +90,7 @@ fn azure(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, 
     Ok(Arc::new(builder.build().map_err(|error| error.to_string())?))
 }
 
-fn google(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, String> {
+fn google(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     let Backend::Google { bucket, credentials, endpoint } = backend else {
         unreachable!("only asked for Google");
     };
@@ -111,7 +112,7 @@ fn google(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>,
 }
 
 /// The key of a service account, or a token with nothing beside it.
-fn with_json(text: &str) -> Result<GoogleCloudStorageBuilder, String> {
+fn with_json(text: &str) -> Result<GoogleCloudStorageBuilder, ConfigError> {
     let json: serde_json::Value =
         serde_json::from_str(text).map_err(|error| format!("the credentials for Google are no JSON: {error}"))?;
     let builder = GoogleCloudStorageBuilder::new();

@@ -14,6 +14,7 @@ use sha3::Sha3_512;
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
+use types::ConfigError;
 
 /// Bytes that encryption adds to each chunk and each index: the nonce before it and the tag after it.
 pub(crate) const ADDED_BYTES: u64 = (NONCE_LEN + 16) as u64;
@@ -56,7 +57,7 @@ impl Keys {
     ///
     /// # Errors
     /// The file that cannot be read, or holds no key.
-    pub(crate) fn load(settings: &EncryptionSettings) -> Result<Keys, String> {
+    pub(crate) fn load(settings: &EncryptionSettings) -> Result<Keys, ConfigError> {
         let read = |path: &Path| std::fs::read_to_string(path).map_err(|error| format!("{}: {error}", path.display()));
         let mut pairs = BTreeMap::new();
         for files in &settings.pairs {

@@ -11,6 +11,7 @@ use object_store::client::{
 };
 use std::sync::Arc;
 use std::time::Duration;
+use types::ConfigError;
 
 /// How long the response headers may take. This includes sending one part of an upload.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
@@ -21,7 +22,7 @@ pub(crate) struct Connector(Option<Arc<TlsClient>>);
 
 impl Connector {
     /// Creates a connector that trusts the system's certificates. An `http://` endpoint needs none.
-    pub(crate) fn new(endpoint: Option<&str>) -> Result<Connector, String> {
+    pub(crate) fn new(endpoint: Option<&str>) -> Result<Connector, ConfigError> {
         if endpoint.is_some_and(|endpoint| endpoint.starts_with("http://")) {
             return Ok(Connector(None));
         }

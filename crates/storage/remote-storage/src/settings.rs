@@ -2,6 +2,7 @@
 //! file can stay as it is.
 
 use std::path::PathBuf;
+use types::ConfigError;
 
 /// `chunk.size`, as the plug-in's own guide recommends it.
 const CHUNK_BYTES: u64 = 4 << 20;
@@ -142,10 +143,10 @@ impl StoreSettings {
     ///
     /// # Errors
     /// The config that is missing or wrong, and what it may be.
-    pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<StoreSettings, String> {
+    pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<StoreSettings, ConfigError> {
         let value = |name: &str| value(name).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
         if value("structure.provider.class").is_some() {
-            return Err("structure.provider.class cannot be honoured: this version has no Iceberg mode".to_owned());
+            return Err("structure.provider.class cannot be honoured: this version has no Iceberg mode".into());
         }
         let backend = backend(&value)?;
         let part_config = match &backend {
@@ -183,15 +184,15 @@ impl StoreSettings {
 
 type Value<'v> = dyn Fn(&str) -> Option<String> + 'v;
 
-fn is_true(value: &Value<'_>, name: &str) -> Result<bool, String> {
+fn is_true(value: &Value<'_>, name: &str) -> Result<bool, ConfigError> {
     match value(name).map(|text| text.to_ascii_lowercase()).as_deref() {
         None | Some("false") => Ok(false),
         Some("true") => Ok(true),
-        Some(other) => Err(format!("{name}={other} is neither true nor false")),
+        Some(other) => Err(format!("{name}={other} is neither true nor false").into()),
     }
 }
 
-fn backend(value: &Value<'_>) -> Result<Backend, String> {
+fn backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
     let needed = |name: &str| value(name).ok_or_else(|| format!("{name} is missing: without it there is no store"));
     let class = needed("storage.backend.class")?;
     match class.rsplit('.').next().unwrap_or_default() {
@@ -200,7 +201,7 @@ fn backend(value: &Value<'_>) -> Result<Backend, String> {
             let key = match (value("storage.aws.access.key.id"), value("storage.aws.secret.access.key")) {
                 (Some(id), Some(secret)) => Some((id, Secret(secret))),
                 (None, None) => None,
-                _ => return Err("storage.aws.access.key.id and storage.aws.secret.access.key go together".to_owned()),
+                _ => return Err("storage.aws.access.key.id and storage.aws.secret.access.key go together".into()),
             };
             Ok(Backend::S3 {
                 bucket: needed("storage.s3.bucket.name")?,
@@ -218,18 +219,18 @@ fn backend(value: &Value<'_>) -> Result<Backend, String> {
                 (Some(json), None, false) => GoogleCredentials::Json(Secret(json)),
                 (None, Some(path), false) => GoogleCredentials::File(path.into()),
                 (None, None, _) => GoogleCredentials::Usual,
-                _ => return Err("of storage.gcs.credentials.json, .path and .default only one can hold".to_owned()),
+                _ => return Err("of storage.gcs.credentials.json, .path and .default only one can hold".into()),
             };
             let bucket = needed("storage.gcs.bucket.name")?;
             Ok(Backend::Google { bucket, credentials, endpoint: value("storage.gcs.endpoint.url") })
         }
         _ => Err(format!(
             "storage.backend.class={class} is no store of this version: it has S3Storage, AzureBlobStorage, GcsStorage and FileSystemStorage"
-        )),
+        ).into()),
     }
 }
 
-fn azure(value: &Value<'_>) -> Result<Backend, String> {
+fn azure(value: &Value<'_>) -> Result<Backend, ConfigError> {
     let container = value("storage.azure.container.name")
         .ok_or("storage.azure.container.name is missing: without it there is no store")?;
     let [mut account, mut key, mut endpoint, mut sas] = ["account.name", "account.key", "endpoint.url", "sas.token"]
@@ -237,7 +238,7 @@ fn azure(value: &Value<'_>) -> Result<Backend, String> {
     if let Some(connection) = value("storage.azure.connection.string") {
         if account.is_some() || key.is_some() || endpoint.is_some() {
             let why = "it says the account, its key and the address itself";
-            return Err(format!("storage.azure.connection.string stands alone: {why}"));
+            return Err(format!("storage.azure.connection.string stands alone: {why}").into());
         }
         let part = |name: &str| {
             let parts = connection.split(';').filter_map(|part| part.split_once('='));
@@ -250,7 +251,7 @@ fn azure(value: &Value<'_>) -> Result<Backend, String> {
 }
 
 /// The key pairs. They may be given without `encryption.enabled`, to read copies that were encrypted once.
-fn encryption(value: &Value<'_>) -> Result<Option<EncryptionSettings>, String> {
+fn encryption(value: &Value<'_>) -> Result<Option<EncryptionSettings>, ConfigError> {
     let is_on = is_true(value, "encryption.enabled")?;
     let ids = value("encryption.key.pairs").unwrap_or_default();
     let ids: Vec<&str> = ids.split(',').map(str::trim).filter(|id| !id.is_empty()).collect();
@@ -261,11 +262,11 @@ fn encryption(value: &Value<'_>) -> Result<Option<EncryptionSettings>, String> {
     let pairs = ids
         .iter()
         .map(|id| Ok(KeyFiles { id: (*id).to_owned(), public: file(id, "public")?, private: file(id, "private")? }));
-    let pairs = pairs.collect::<Result<Vec<_>, String>>()?;
+    let pairs = pairs.collect::<Result<Vec<_>, ConfigError>>()?;
     let active = match value("encryption.key.pair.id").filter(|_| is_on) {
         Some(id) if ids.contains(&id.as_str()) => Some(id),
-        Some(id) => return Err(format!("encryption.key.pair.id={id} is none of encryption.key.pairs")),
-        None if is_on => return Err("encryption.key.pair.id is missing: it says which key pair is used".to_owned()),
+        Some(id) => return Err(format!("encryption.key.pair.id={id} is none of encryption.key.pairs").into()),
+        None if is_on => return Err("encryption.key.pair.id is missing: it says which key pair is used".into()),
         None => None,
     };
     Ok((!pairs.is_empty()).then_some(EncryptionSettings { active, pairs }))
@@ -278,7 +279,9 @@ mod tests {
 
     fn read(text: &str) -> Result<StoreSettings, String> {
         let pairs: Vec<(&str, &str)> = text.split_whitespace().filter_map(|pair| pair.split_once('=')).collect();
-        StoreSettings::read(&|name| pairs.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned()))
+        Ok(StoreSettings::read(&|name| {
+            pairs.iter().find(|(key, _)| *key == name).map(|(_, value)| (*value).to_owned())
+        })?)
     }
 
     #[test]

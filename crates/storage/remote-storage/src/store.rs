@@ -16,6 +16,7 @@ use std::io;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
+use types::ConfigError;
 
 /// How long one request of a read may take with all its attempts. A client waits for it.
 const READ_TIMEOUT: Duration = Duration::from_secs(30);
@@ -74,7 +75,7 @@ impl Store {
     ///
     /// # Errors
     /// When the folder cannot be made, the settings contradict each other, or a key cannot be read.
-    pub fn open(settings: StoreSettings) -> Result<Store, String> {
+    pub fn open(settings: StoreSettings) -> Result<Store, ConfigError> {
         let objects = backends::open(&settings.backend, READ_TIMEOUT)?;
         Store::over(objects, settings)
     }
@@ -83,7 +84,7 @@ impl Store {
     ///
     /// # Errors
     /// When a key cannot be read.
-    pub fn over(objects: Arc<dyn ObjectStore>, settings: StoreSettings) -> Result<Store, String> {
+    pub fn over(objects: Arc<dyn ObjectStore>, settings: StoreSettings) -> Result<Store, ConfigError> {
         let keys = settings.encryption.as_ref().map(Keys::load).transpose()?;
         Ok(Store { objects, keys, buffers: Arc::default(), settings })
     }

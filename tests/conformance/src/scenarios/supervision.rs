@@ -52,15 +52,19 @@ impl Node {
 
     /// Waits until `service` is up after so many `restarts`, and returns its PID and its line in the health report.
     fn await_up(&self, service: &str, restarts: u32) -> Result<(u32, String), Fault> {
-        until(CLIENT_DEADLINE, || format!("{service} is not up after {restarts} restarts"), || {
-            let (status, report) = get(&self.metrics, "/healthz")?;
-            ensure(status.contains(" 200 "), || format!("a service makes the broker unhealthy: {report}"))?;
-            let parse = |line: &str| {
-                let (pid, rest) = line.strip_prefix(&format!("{service}: up, pid "))?.split_once(", ")?;
-                rest.starts_with(&format!("{restarts} restarts")).then_some((pid.parse().ok()?, line.to_owned()))
-            };
-            Ok(report.lines().find_map(parse))
-        })
+        until(
+            CLIENT_DEADLINE,
+            || format!("{service} is not up after {restarts} restarts"),
+            || {
+                let (status, report) = get(&self.metrics, "/healthz")?;
+                ensure(status.contains(" 200 "), || format!("a service makes the broker unhealthy: {report}"))?;
+                let parse = |line: &str| {
+                    let (pid, rest) = line.strip_prefix(&format!("{service}: up, pid "))?.split_once(", ")?;
+                    rest.starts_with(&format!("{restarts} restarts")).then_some((pid.parse().ok()?, line.to_owned()))
+                };
+                Ok(report.lines().find_map(parse))
+            },
+        )
     }
 
     fn check_services(&self) -> Result<(), Fault> {
@@ -116,7 +120,11 @@ pub(super) fn restart_and_end(scene: &Scene<'_>) -> Result<(), Fault> {
     let children = [node.await_up("services", 3)?.0, node.await_up("sql", 3)?.0];
     // Only the node gets the signal, and not its process group.
     signal(node.process.pid(), Signal::KILL)?;
-    until(CLIENT_DEADLINE, || "a service outlived its node".to_owned(), || Ok((!children.into_iter().any(is_running)).then_some(())))?;
+    until(
+        CLIENT_DEADLINE,
+        || "a service outlived its node".to_owned(),
+        || Ok((!children.into_iter().any(is_running)).then_some(())),
+    )?;
     // The node starts again on a log directory with SQL state in it, and a clean stop waits for its children.
     let node = Node::start(scene, "num.partitions=1")?;
     let children = [node.await_up("services", 0)?.0, node.await_up("sql", 0)?.0];

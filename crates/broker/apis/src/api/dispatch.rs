@@ -64,7 +64,7 @@ pub(crate) fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &
         return Reply::Close(format!("API key {} does not exist", header.key));
     };
     if let Err(why) = cx.session.admit(key, now) {
-        return Reply::Close(why);
+        return Reply::Close(why.into());
     }
     let to = ReplyTo { key, version: header.version, correlation_id: header.correlation_id };
     let handler = handler(key).filter(|_| is_served_on(key, cx.session.is_on_controller_listener()));

@@ -48,7 +48,7 @@ impl Service for NodeService {
         match authentication.user_of_certificate(peer) {
             Ok(Some(user)) => session.become_user(Principal::user(user), Proof::Own),
             Ok(None) => {}
-            Err(why) => session.refuse(why),
+            Err(why) => session.refuse(why.into()),
         }
         session
     }

@@ -9,6 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::SystemTime;
 use tokio::time::{Duration, Instant};
+use types::ConfigError;
 
 /// A token by a key that is not known makes the node ask for new ones, but no more often than this: strangers send such
 /// tokens, too.
@@ -35,7 +36,7 @@ enum Source {
 }
 
 impl Provider {
-    pub(super) fn new(config: &NodeConfig, listener: &str) -> Result<Provider, String> {
+    pub(super) fn new(config: &NodeConfig, listener: &str) -> Result<Provider, ConfigError> {
         let value = |name: &str| {
             let found = config.mechanism_value(listener, Mechanism::OauthBearer.name(), name);
             found.filter(|value| !value.is_empty())
@@ -81,7 +82,7 @@ impl Provider {
         }
     }
 
-    fn read(&self) -> Result<(), String> {
+    fn read(&self) -> Result<(), ConfigError> {
         let wrong = |why: String| format!("sasl.oauthbearer.jwks.endpoint.url: {why}");
         self.lacks_one.store(false, Ordering::Relaxed);
         let text = match &self.source {
@@ -98,11 +99,11 @@ impl Provider {
                 keys.map_err(|error| wrong(error.to_string()))?.to_vec()
             }
         };
-        *self.keys.lock() = Some(Arc::new(KeySet::parse(&text).map_err(wrong)?));
+        *self.keys.lock() = Some(Arc::new(KeySet::parse(&text).map_err(|error| wrong(error.into()))?));
         Ok(())
     }
 
-    pub(super) fn check(&self, token: &str, now_ms: i64) -> Result<BearerToken, String> {
+    pub(super) fn check(&self, token: &str, now_ms: i64) -> Result<BearerToken, auth::AuthError> {
         let keys = self.keys.lock().clone().ok_or("the provider has not told its keys yet")?;
         let checked = self.rules.check(token, &keys, now_ms);
         if checked.is_err() {
@@ -112,7 +113,7 @@ impl Provider {
     }
 }
 
-fn rules<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<BearerRules, String> {
+fn rules<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<BearerRules, ConfigError> {
     let list = value("sasl.oauthbearer.expected.audience").unwrap_or_default();
     let audiences: Vec<String> = config::words(list).map(str::to_owned).collect();
     let issuer = value("sasl.oauthbearer.expected.issuer").map(str::to_owned);
@@ -133,7 +134,7 @@ fn rules<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<BearerRules, Str
     })
 }
 
-fn source<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<Source, String> {
+fn source<'c>(value: &dyn Fn(&str) -> Option<&'c str>) -> Result<Source, ConfigError> {
     let url = value("sasl.oauthbearer.jwks.endpoint.url").unwrap_or_default();
     if let Some(path) = url.strip_prefix("file://") {
         return Ok(Source::File(path.into(), Mutex::default()));

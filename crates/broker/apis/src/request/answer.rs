@@ -1,6 +1,7 @@
 //! Where an answer goes: which request it answers, and in which version and encoding.
 
 use crate::request::caller::Caller;
+use network::ProtocolError;
 use network::{FilePiece, FileRange, Outgoing, Reply};
 use protocol::ApiKey;
 use protocol::frame;
@@ -20,12 +21,12 @@ impl ReplyTo {
     pub fn now(self, response: &impl Response) -> Reply {
         match self.encode(response, Vec::new()) {
             Ok(outgoing) => Reply::Now(outgoing),
-            Err(reason) => Reply::Close(reason),
+            Err(reason) => Reply::Close(reason.into()),
         }
     }
 
     /// The encoded answer with `files` standing where the response's spliced records are, in their order.
-    pub(crate) fn encode(self, response: &impl Response, files: Vec<FileRange>) -> Result<Outgoing, String> {
+    pub(crate) fn encode(self, response: &impl Response, files: Vec<FileRange>) -> Result<Outgoing, ProtocolError> {
         let mut writer = Writer::default();
         frame::encode_response(self.correlation_id, self.key, self.version, response, &mut writer)
             .map_err(|error| format!("the {} v{} answer cannot be encoded: {error}", self.key.name(), self.version))?;

@@ -20,6 +20,7 @@ use std::io::Write;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
+use types::ConfigError;
 use types::{Clock, Timestamp};
 
 /// Equal lines within this time are one, ms.
@@ -59,14 +60,12 @@ struct Remembered {
 impl Audit {
     /// # Errors
     /// The log cannot be written, or there is no authorizer whose decisions it could tell.
-    pub(crate) fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, String> {
+    pub(crate) fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
         let Some(path) = config.value("thalweg.audit.log").filter(|path| !path.is_empty()) else {
             return Ok(Self(None));
         };
         if !config.has_authorizer {
-            return Err(
-                "thalweg.audit.log tells what the authorizer decides: set authorizer.class.name, too".to_owned()
-            );
+            return Err("thalweg.audit.log tells what the authorizer decides: set authorizer.class.name, too".into());
         }
         let allowed = config.value("thalweg.audit.log.allowed").unwrap_or_default();
         let audit = On {

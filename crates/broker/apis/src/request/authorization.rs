@@ -13,6 +13,7 @@ use config::NodeConfig;
 use group_coordinator::Sight;
 use metadata::MetadataImage;
 use std::sync::Arc;
+use types::ConfigError;
 use types::{Clock, Refusal, Uuid};
 
 /// The topic that stores SQL statements.
@@ -38,7 +39,7 @@ impl Authorization {
     ///
     /// # Errors
     /// `super.users` names something that is no user, or the audit log cannot be written.
-    pub fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, String> {
+    pub fn new(config: &NodeConfig, clock: &Arc<dyn Clock>) -> Result<Self, ConfigError> {
         let authorizer = if config.has_authorizer {
             let super_users = Arc::new(SuperUsers::parse(config.value("super.users").unwrap_or_default())?);
             let everybody_if_no_acl = config.value("allow.everyone.if.no.acl.found") == Some("true");

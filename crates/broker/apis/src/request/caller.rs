@@ -9,6 +9,7 @@ use crate::request::session::LoopShared;
 use coordinator_core::{Now, Ticket};
 use group_coordinator::RequestContext;
 use network::FileRange;
+use network::ProtocolError;
 use network::Timers;
 use network::{Outgoing, Reply};
 use partition::partition::Partition;
@@ -185,7 +186,7 @@ impl Caller {
     }
 
     /// The encoded answer with `files` standing where the response's spliced records are, in their order.
-    pub(crate) fn encode(&self, response: &impl Response, files: Vec<FileRange>) -> Result<Outgoing, String> {
+    pub(crate) fn encode(&self, response: &impl Response, files: Vec<FileRange>) -> Result<Outgoing, ProtocolError> {
         self.to.encode(response, files)
     }
 

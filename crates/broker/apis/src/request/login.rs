@@ -1,6 +1,7 @@
 //! The SASL state of a connection.
 
 use auth::ServerLogin;
+use network::ProtocolError;
 use protocol::ApiKey;
 use types::Monotonic;
 
@@ -26,15 +27,15 @@ impl Login {
     ///
     /// # Errors
     /// Why the connection ends instead.
-    pub(crate) fn admit(&self, key: ApiKey, now: Monotonic) -> Result<(), String> {
+    pub(crate) fn admit(&self, key: ApiKey, now: Monotonic) -> Result<(), ProtocolError> {
         if matches!(key, ApiKey::SaslHandshake | ApiKey::SaslAuthenticate) {
             return Ok(());
         }
         if !self.is_done() && key != ApiKey::ApiVersions {
-            return Err(format!("a {} request came before the client had logged in", key.name()));
+            return Err(format!("a {} request came before the client had logged in", key.name()).into());
         }
         match self.ends {
-            Some(ends) if ends <= now => Err("its login is over, and it has not logged in again".to_owned()),
+            Some(ends) if ends <= now => Err("its login is over, and it has not logged in again".into()),
             _ => Ok(()),
         }
     }

@@ -9,6 +9,7 @@ use crate::request::caller::Proof;
 use crate::request::login::Login;
 use crate::request::throttle::Throttle;
 use coordinator_runtime::Coordinators;
+use network::ProtocolError;
 use network::Timers;
 use partition::partition::Partition;
 use protocol::ApiKey;
@@ -132,9 +133,9 @@ impl Session {
     ///
     /// # Errors
     /// Why the connection ends instead.
-    pub(crate) fn admit(&self, key: ApiKey, now: Monotonic) -> Result<(), String> {
+    pub(crate) fn admit(&self, key: ApiKey, now: Monotonic) -> Result<(), ProtocolError> {
         match (&self.refusal, &self.login) {
-            (Some(why), _) => Err(why.to_string()),
+            (Some(why), _) => Err(why.to_string().into()),
             (None, Some(login)) => login.admit(key, now),
             (None, None) => Ok(()),
         }

@@ -3,6 +3,7 @@
 use super::Coordinator;
 use super::Driver;
 use super::Hosted;
+use crate::error::InternalTopicError;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
 use group_coordinator::settings::{Bounded, ConsumerSettings, MigrationPolicy, ShareSettings, StreamsSettings};
@@ -22,12 +23,12 @@ impl Hosted for Groups {
         record.encode()
     }
 
-    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, String> {
+    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, InternalTopicError> {
         match Record::decode(key, value) {
             Ok(record) => Ok(Some(record)),
             // Of a later version of Kafka.
             Err(group_coordinator::record::RecordError::OtherKind(_)) => Ok(None),
-            Err(error) => Err(error.to_string()),
+            Err(error) => Err(error.to_string().into()),
         }
     }
 

@@ -1,6 +1,7 @@
 //! Folds a partition's log into a shard.
 
 use super::Hosted;
+use crate::error::InternalTopicError;
 use coordinator_core::{Origin, Outcome, Shard};
 use partition::partition::Partition;
 use record::control::{ControlType, EndTxnMarker};
@@ -14,7 +15,7 @@ const READ_BYTES: usize = 1 << 20;
 const RECORD_BYTES_MAX: usize = 64 << 20;
 
 /// Folds everything in and returns the end of the log.
-pub(super) fn fold<M: Hosted>(partition: &Partition, shard: &mut Shard<M>) -> Result<Offset, String> {
+pub(super) fn fold<M: Hosted>(partition: &Partition, shard: &mut Shard<M>) -> Result<Offset, InternalTopicError> {
     let end = partition.log_end();
     let mut at = partition.log_start_offset();
     let mut scratch = Scratch::default();
@@ -34,13 +35,17 @@ pub(super) fn fold<M: Hosted>(partition: &Partition, shard: &mut Shard<M>) -> Re
             at = batch.header.next_offset();
         }
         if at == before {
-            return Err(format!("no whole batch at offset {at}"));
+            return Err(format!("no whole batch at offset {at}").into());
         }
     }
     Ok(end)
 }
 
-fn fold_batch<M: Hosted>(batch: &BatchView<'_>, scratch: &mut Scratch, shard: &mut Shard<M>) -> Result<(), String> {
+fn fold_batch<M: Hosted>(
+    batch: &BatchView<'_>,
+    scratch: &mut Scratch,
+    shard: &mut Shard<M>,
+) -> Result<(), InternalTopicError> {
     let header = &batch.header;
     let mut wrong = None;
     let is_control = header.is_control();
@@ -70,5 +75,5 @@ fn fold_batch<M: Hosted>(batch: &BatchView<'_>, scratch: &mut Scratch, shard: &m
             ControlFlow::Continue(())
         })
         .map_err(|error| error.to_string())?;
-    wrong.map_or(Ok(()), Err)
+    wrong.map_or(Ok(()), |error| Err(error.into()))
 }

@@ -3,6 +3,7 @@
 use super::Coordinator;
 use super::Driver;
 use super::Hosted;
+use crate::error::InternalTopicError;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
 use metadata::MetadataImage;
@@ -20,8 +21,8 @@ impl Hosted for ShareStates {
         record.encode()
     }
 
-    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, String> {
-        Record::decode(key, value).map_err(|error| format!("it cannot be read: {error}"))
+    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, InternalTopicError> {
+        Record::decode(key, value).map_err(|error| format!("it cannot be read: {error}").into())
     }
 
     fn on_metadata(&mut self, _: Now, image: &MetadataImage, topics: &[Uuid], effects: &mut Effects<Self>) {

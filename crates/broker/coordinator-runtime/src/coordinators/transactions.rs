@@ -3,6 +3,7 @@
 use super::Coordinator;
 use super::Driver;
 use super::Hosted;
+use crate::error::InternalTopicError;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};
 use metadata::{MetadataImage, TRANSACTION_VERSION};
@@ -20,8 +21,8 @@ impl Hosted for Transactions {
         record.encode()
     }
 
-    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, String> {
-        Record::decode(key, value).map_err(|error| format!("it cannot be read: {error}"))
+    fn decode(key: &[u8], value: Option<&[u8]>) -> Result<Option<Record>, InternalTopicError> {
+        Record::decode(key, value).map_err(|error| format!("it cannot be read: {error}").into())
     }
 
     fn on_metadata(&mut self, _: Now, image: &MetadataImage, _: &[Uuid], _: &mut Effects<Self>) {

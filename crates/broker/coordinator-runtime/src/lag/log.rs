@@ -3,6 +3,7 @@
 
 use crate::Coordinators;
 use crate::coordinators::Hosted;
+use crate::error::InternalTopicError;
 use consumer_lag::Record;
 use group_coordinator::Groups;
 use metadata::MetadataImage;
@@ -45,7 +46,7 @@ pub(super) fn exists(image: &MetadataImage) -> bool {
 
 /// Makes the topic with as many partitions as `__consumer_offsets` has, on the same nodes: mostly a group's coordinator
 /// leads both.
-pub(super) async fn create(coordinators: &Coordinators) -> Result<(), String> {
+pub(super) async fn create(coordinators: &Coordinators) -> Result<(), InternalTopicError> {
     let image = coordinators.context.image();
     let Some(offsets) = image.topics().by_name(Groups::TOPIC) else { return Ok(()) };
     let assignment =
@@ -70,11 +71,11 @@ pub(super) async fn create(coordinators: &Coordinators) -> Result<(), String> {
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
     let asked = coordinators.context.controller.ask_wherever(CREATE_TOPICS_VERSION, &request, TIMEOUT).await;
     let response = asked.map_err(|refusal| refusal.to_string())?;
-    let Some(topic) = response.topics.first() else { return Err("the controller's answer is empty".to_owned()) };
+    let Some(topic) = response.topics.first() else { return Err("the controller's answer is empty".into()) };
     match ErrorCode::from_code(topic.error_code) {
         // Another node was faster.
         Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => Ok(()),
-        code => Err(format!("{code:?}: {}", topic.error_message.as_deref().unwrap_or_default())),
+        code => Err(format!("{code:?}: {}", topic.error_message.as_deref().unwrap_or_default()).into()),
     }
 }
 
@@ -84,7 +85,11 @@ fn leader(coordinators: &Coordinators, index: i32) -> Option<NodeId> {
 }
 
 /// Writes records to a partition.
-pub(super) async fn write(coordinators: &Coordinators, index: i32, records: &[Record]) -> Result<(), String> {
+pub(super) async fn write(
+    coordinators: &Coordinators,
+    index: i32,
+    records: &[Record],
+) -> Result<(), InternalTopicError> {
     let mut rest = records;
     while !rest.is_empty() {
         let mut bytes = 0;
@@ -110,12 +115,12 @@ fn batch_of(coordinators: &Coordinators, records: &[Record]) -> Vec<u8> {
     batch.build()
 }
 
-async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Result<(), String> {
+async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Result<(), InternalTopicError> {
     let leader = leader(coordinators, index).ok_or("there is no such partition")?;
     if leader == coordinators.context.node_id {
         let partition = coordinators.manager.partition_by_name(TOPIC, index).map_err(|refusal| refusal.to_string())?;
         let appended = partition.append_internal(&batch, coordinators.context.clock.wall());
-        return appended.map(drop).map_err(|refusal| refusal.to_string());
+        return Ok(appended.map(drop).map_err(|refusal| refusal.to_string())?);
     }
     let address = coordinators.context.address_of(leader).ok_or("its leader cannot be reached")?;
     let records = Records::Bytes(batch.into());
@@ -129,7 +134,7 @@ async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Resu
         });
     match asked.await.map_err(|error| error.to_string())? {
         Some(0) => Ok(()),
-        code => Err(format!("its leader refuses with code {code:?}")),
+        code => Err(format!("its leader refuses with code {code:?}").into()),
     }
 }
 
@@ -137,7 +142,7 @@ async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Resu
 type See<'a> = dyn FnMut(&[u8], Option<&[u8]>) + 'a;
 
 /// Shows each record of a partition, in their order.
-pub(super) async fn read(coordinators: &Coordinators, index: i32, see: &mut See<'_>) -> Result<(), String> {
+pub(super) async fn read(coordinators: &Coordinators, index: i32, see: &mut See<'_>) -> Result<(), InternalTopicError> {
     let (mut at, mut scratch, mut pace) =
         (Offset(0), Scratch::default(), YieldBudget::new(&coordinators.context.clock));
     loop {
@@ -159,7 +164,7 @@ pub(super) async fn read(coordinators: &Coordinators, index: i32, see: &mut See<
 }
 
 /// Some bytes from an offset on; none at the end. A log that begins later is read from its start.
-async fn read_some(coordinators: &Coordinators, index: i32, at: &mut Offset) -> Result<Vec<u8>, String> {
+async fn read_some(coordinators: &Coordinators, index: i32, at: &mut Offset) -> Result<Vec<u8>, InternalTopicError> {
     let leader = leader(coordinators, index).ok_or("there is no such partition")?;
     if leader == coordinators.context.node_id {
         let partition = coordinators.manager.partition_by_name(TOPIC, index).map_err(|refusal| refusal.to_string())?;
@@ -167,7 +172,7 @@ async fn read_some(coordinators: &Coordinators, index: i32, at: &mut Offset) -> 
         if *at >= partition.log_end() {
             return Ok(Vec::new());
         }
-        return partition.read_own(*at, READ_BYTES).map_err(|refusal| refusal.to_string());
+        return Ok(partition.read_own(*at, READ_BYTES).map_err(|refusal| refusal.to_string())?);
     }
     let address = coordinators.context.address_of(leader).ok_or("its leader cannot be reached")?;
     let wanted = FetchPartition {
@@ -188,6 +193,6 @@ async fn read_some(coordinators: &Coordinators, index: i32, at: &mut Offset) -> 
         });
     match asked.await.map_err(|error| error.to_string())? {
         Some((0, bytes)) => Ok(bytes),
-        answer => Err(format!("its leader refuses with code {:?}", answer.map(|(code, _)| code))),
+        answer => Err(format!("its leader refuses with code {:?}", answer.map(|(code, _)| code)).into()),
     }
 }

@@ -62,6 +62,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use subscriber::{Policies, subscriber};
 use telemetry::Metrics;
+use types::ConfigError;
 use types::{BrokerEpoch, Clock, NodeId, SeededRng, Uuid};
 
 /// Listeners with the addresses that they are bound to.
@@ -121,7 +122,7 @@ fn partitions(
 fn outside(
     config: &Arc<NodeConfig>,
     environment: &Environment,
-) -> Result<(Arc<Authentication>, Option<Arc<RemoteLogManager>>), String> {
+) -> Result<(Arc<Authentication>, Option<Arc<RemoteLogManager>>), ConfigError> {
     let objects = environment.tiers.as_ref().map(|tiers| Arc::clone(&tiers.objects));
     Ok((Authentication::new(config)?, RemoteLogManager::open(config, objects)?))
 }
@@ -137,11 +138,13 @@ fn assemble(
     let loaded = load_metadata(config, environment, progress, &dirs, rng)?;
     let found = (&dirs.handles, std::mem::take(&mut dirs.found));
     let partitions = partitions(config, environment, progress, found, SeededRng::new(rng.next_u64()));
-    let (authentication, tiers) = outside(config, environment).map_err(StartError::Configuration)?;
+    let (authentication, tiers) =
+        outside(config, environment).map_err(|error| StartError::Configuration(error.into()))?;
     let lanes = lanes(config, environment, &authentication);
     let replicas = Replicas::new(config, Arc::clone(&lanes.replicas));
     let coordinators = CoordinatorParts::new(config, clock, &partitions, &metrics, rng);
-    let policies = Policies::new(config, clock, &replicas, &authentication).map_err(StartError::Configuration)?;
+    let policies = Policies::new(config, clock, &replicas, &authentication)
+        .map_err(|error| StartError::Configuration(error.into()))?;
     let subscriber = subscriber(config, environment, &partitions, &replicas, &coordinators, policies.clone());
     let quorum = MetadataQuorum::new(loaded, around_metadata(config, &dirs.handles, clock, &lanes), subscriber);
     let is_cluster = !quorum.is_alone();
@@ -202,7 +205,7 @@ fn load_metadata(
 ) -> Result<raft_runtime::Loaded, StartError> {
     let controller = controller(config, &dirs.cluster_id, rng);
     let loaded = raft_runtime::load(&environment.disk, config, &dirs.metadata, controller, progress)?;
-    loaded.check_fit(config).map_err(StartError::Configuration)?;
+    loaded.check_fit(config).map_err(|error| StartError::Configuration(error.into()))?;
     Ok(loaded)
 }
 

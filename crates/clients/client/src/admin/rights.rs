@@ -151,7 +151,8 @@ impl Admin {
         let value =
             |name: &str| configs.iter().find(|entry| entry.name == name).and_then(|entry| entry.value.as_deref());
         let super_users = value("super.users");
-        let parsed = SuperUsers::parse(super_users.unwrap_or_default()).map_err(Error::Invalid)?;
+        let parsed =
+            SuperUsers::parse(super_users.unwrap_or_default()).map_err(|error| Error::Invalid(error.into()))?;
         let everybody_if_no_acl = value("allow.everyone.if.no.acl.found") == Some("true");
         Ok((Authorizer::new(Arc::new(parsed), everybody_if_no_acl, &acls), super_users.is_some()))
     }

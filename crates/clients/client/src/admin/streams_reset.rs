@@ -1,4 +1,5 @@
-//! Resets a streams application by deleting its group and its internal topics, as `kafka-streams-application-reset` does.
+//! Resets a streams application by deleting its group and its internal topics, as `kafka-streams-application-reset`
+//! does.
 
 use super::Admin;
 use crate::error::Error;

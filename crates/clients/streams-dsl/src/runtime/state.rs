@@ -65,8 +65,8 @@ impl<K, V: Datum> KeyValueState<K, V> {
         context.rows(self.store).get(key).map(|row| timed(&row)).transpose()
     }
 
-    /// Sets or deletes a row of which [`crate::runtime::context::NextChange::tell`] tells. With a cache, the changelog waits for
-    /// that.
+    /// Sets or deletes a row of which [`crate::runtime::context::NextChange::tell`] tells. With a cache, the changelog
+    /// waits for that.
     pub(crate) fn set(&self, context: &mut Context<'_>, key: &[u8], value: Option<&V>, at: Timestamp) {
         if context.cache.is_none() {
             return self.put(context, key, value, at);
@@ -206,8 +206,8 @@ impl Segments {
         }
     }
 
-    /// Sets or deletes a row of which [`crate::runtime::context::NextChange::tell`] tells. With a cache, the changelog waits for
-    /// that.
+    /// Sets or deletes a row of which [`crate::runtime::context::NextChange::tell`] tells. With a cache, the changelog
+    /// waits for that.
     pub(crate) fn set(
         self,
         context: &mut Context<'_>,

@@ -4,6 +4,7 @@
 //!
 //! The buffer's bytes beyond [`BUFFER_BYTES`] are the connection's [`Share`] of the node's memory for requests.
 
+use crate::error::ProtocolError;
 use crate::pool::{BUFFER_BYTES, Pool};
 use crate::request_memory::{Grant, Share};
 use crate::transport::Transport;
@@ -102,12 +103,15 @@ impl<P: Pool> Input<P> {
     }
 
     /// The size of the first frame, once its four bytes are there.
-    fn first_size(&self) -> Result<Option<usize>, String> {
+    fn first_size(&self) -> Result<Option<usize>, ProtocolError> {
         let Some((size, _)) = self.buffer[self.start..].split_first_chunk::<SIZE_BYTES>() else { return Ok(None) };
         let size = i32::from_be_bytes(*size);
         match usize::try_from(size) {
             Ok(bytes) if bytes > 0 && bytes <= self.frame_bytes_max => Ok(Some(bytes)),
-            _ => Err(format!("a frame of {size} bytes is not between 1 and the limit of {}", self.frame_bytes_max)),
+            _ => {
+                Err(format!("a frame of {size} bytes is not between 1 and the limit of {}", self.frame_bytes_max)
+                    .into())
+            }
         }
     }
 
@@ -117,7 +121,7 @@ impl<P: Pool> Input<P> {
     }
 
     /// Takes the next complete frame, without its size.
-    pub(crate) fn next_frame(&mut self) -> Result<Option<Range<usize>>, String> {
+    pub(crate) fn next_frame(&mut self) -> Result<Option<Range<usize>>, ProtocolError> {
         let Some(bytes) = self.first_size()? else { return Ok(None) };
         let begin = self.start + SIZE_BYTES;
         if self.buffer.len() - begin < bytes {

@@ -18,6 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio::time::{Duration, Instant};
+use types::ConfigError;
 use types::ErrorCode;
 
 /// A connection is given up when this share of its session is over, so that no request meets its end.
@@ -90,14 +91,14 @@ impl ClientSecurity {
     ///
     /// # Errors
     /// The config that is wrong or missing, and what would be right.
-    pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Arc<ClientSecurity>>, String> {
+    pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
         ClientSecurity::read_with(value, &|| Login::read(value))
     }
 
     fn read_with(
         value: &dyn Fn(&str) -> Option<String>,
-        login: &dyn Fn() -> Result<Login, String>,
-    ) -> Result<Option<Arc<ClientSecurity>>, String> {
+        login: &dyn Fn() -> Result<Login, ConfigError>,
+    ) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
         let protocol = value("security.protocol").unwrap_or_else(|| "PLAINTEXT".to_owned());
         let (has_tls, has_login) = match protocol.to_ascii_uppercase().as_str() {
             "PLAINTEXT" => return Ok(None),
@@ -107,7 +108,8 @@ impl ClientSecurity {
             _ => {
                 return Err(format!(
                     "security.protocol is {protocol}: there are PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL"
-                ));
+                )
+                .into());
             }
         };
         let tls = match has_tls {
@@ -177,14 +179,14 @@ impl UserLogin {
     ///
     /// # Errors
     /// As [`ClientSecurity::read`].
-    pub fn of(&self, credentials: &Credentials) -> Result<Option<Arc<ClientSecurity>>, String> {
+    pub fn of(&self, credentials: &Credentials) -> Result<Option<Arc<ClientSecurity>>, ConfigError> {
         let login = || Ok(Login { mechanism: self.mechanism, credentials: Source::Known(credentials.clone()) });
         ClientSecurity::read_with(&*self.value, &login)
     }
 }
 
 impl Login {
-    fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<Login, String> {
+    fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<Login, ConfigError> {
         let mechanism = value("sasl.mechanism").unwrap_or_else(|| "GSSAPI".to_owned());
         let mechanism = Mechanism::parse(mechanism.trim()).map_err(|why| format!("sasl.mechanism: {why}"))?;
         let jaas = value("sasl.jaas.config").filter(|text| !text.trim().is_empty());
@@ -217,7 +219,8 @@ impl Login {
                 &read
             }
         };
-        let mut login = ClientLogin::new(self.mechanism, credentials, &random_text()).map_err(refused)?;
+        let mut login =
+            ClientLogin::new(self.mechanism, credentials, &random_text()).map_err(|error| refused(error.into()))?;
         self.choose_mechanism(channel).await?;
         let version = channel.negotiate::<SaslAuthenticateRequest<'_>>(0..=i16::MAX)?;
         let mut message = login.first();
@@ -230,7 +233,7 @@ impl Login {
                 let told = response.error_message.map(Cow::into_owned);
                 return Err(refused(told.unwrap_or_else(|| name_of(response.error_code).to_owned())));
             }
-            match login.respond(&response.auth_bytes).map_err(refused)? {
+            match login.respond(&response.auth_bytes).map_err(|error| refused(error.into()))? {
                 Some(next) => message = next,
                 None => {
                     let lifetime = u64::try_from(response.session_lifetime_ms).ok().filter(|millis| *millis > 0);
@@ -258,7 +261,7 @@ impl Login {
 }
 
 /// Where a client gets its tokens.
-fn token_source(value: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> Result<Source, String> {
+fn token_source(value: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> Result<Source, ConfigError> {
     let url = value("sasl.oauthbearer.token.endpoint.url").unwrap_or_default();
     if let Some(path) = url.strip_prefix("file://") {
         return Ok(Source::TokenFile(path.into()));
@@ -276,7 +279,7 @@ fn token_source(value: &dyn Fn(&str) -> Option<String>, jaas: Option<&str>) -> R
     let id = either("sasl.oauthbearer.client.credentials.client.id", "clientId");
     let secret = either("sasl.oauthbearer.client.credentials.client.secret", "clientSecret");
     let (Some(id), Some(secret)) = (id, secret) else {
-        return Err("sasl.oauthbearer.client.credentials.client.id and .client.secret are missing".to_owned());
+        return Err("sasl.oauthbearer.client.credentials.client.id and .client.secret are missing".into());
     };
     let scope = either("sasl.oauthbearer.scope", "scope").map(|scope| ("scope", scope));
     let tls = Arc::new(TlsClient::new(TlsSettings::read(&option)?)?);
@@ -316,7 +319,7 @@ mod tests {
 
     fn read(configs: &[(&str, &str)]) -> Result<bool, String> {
         let value = |name: &str| configs.iter().find(|(known, _)| *known == name).map(|(_, value)| (*value).to_owned());
-        ClientSecurity::read(&value).map(|security| security.is_some())
+        Ok(ClientSecurity::read(&value).map(|security| security.is_some())?)
     }
 
     #[test]

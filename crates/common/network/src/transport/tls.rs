@@ -25,6 +25,7 @@ use std::time::SystemTime;
 use tokio::net::TcpStream;
 use tokio::time::Duration;
 use tokio_rustls::{LazyConfigAcceptor, TlsConnector, TlsStream, server};
+use types::ConfigError;
 
 /// How long a client may take for its handshake: a slow one holds a socket and a place among the connections (S13).
 const HANDSHAKE_MAX: Duration = Duration::from_secs(10);
@@ -38,7 +39,7 @@ pub type TlsSocket = TlsStream<Below>;
 /// Settings with what rustls has made of them, which follows the files.
 struct Current<C> {
     settings: TlsSettings,
-    make: fn(&TlsSettings) -> Result<C, String>,
+    make: fn(&TlsSettings) -> Result<C, ConfigError>,
     config: ArcSwap<C>,
     /// The files as they were when they were read last.
     seen: Mutex<Vec<FileState>>,
@@ -54,7 +55,7 @@ impl<C> fmt::Debug for Current<C> {
 }
 
 impl<C> Current<C> {
-    fn new(settings: TlsSettings, make: fn(&TlsSettings) -> Result<C, String>) -> Result<Self, String> {
+    fn new(settings: TlsSettings, make: fn(&TlsSettings) -> Result<C, ConfigError>) -> Result<Self, ConfigError> {
         let seen = Mutex::new(states(&settings));
         let config = ArcSwap::from_pointee(make(&settings)?);
         Ok(Self { settings, make, config, seen })
@@ -100,7 +101,7 @@ impl TlsServer {
     ///
     /// # Errors
     /// The config that is wrong, its file, and why.
-    pub fn new(settings: TlsSettings) -> Result<Arc<Self>, String> {
+    pub fn new(settings: TlsSettings) -> Result<Arc<Self>, ConfigError> {
         Current::new(settings, settings::server).map(|current| Arc::new(Self(ArcSwap::from_pointee(current))))
     }
 
@@ -166,7 +167,7 @@ impl TlsClient {
     ///
     /// # Errors
     /// The config that is wrong, its file, and why.
-    pub fn new(settings: TlsSettings) -> Result<Self, String> {
+    pub fn new(settings: TlsSettings) -> Result<Self, ConfigError> {
         Current::new(settings, settings::client).map(Self)
     }
 

@@ -3,6 +3,7 @@
 use super::{KeyEntry, KeyStore};
 use crate::encrypted;
 use crate::secret::Secret;
+use types::ConfigError;
 
 /// The hash at the end.
 const SEAL_BYTES: usize = 20;
@@ -12,24 +13,24 @@ const NO_PASSWORD: &str = "its password is missing";
 struct Input<'a>(&'a [u8]);
 
 impl<'a> Input<'a> {
-    fn bytes(&mut self, count: usize) -> Result<&'a [u8], String> {
+    fn bytes(&mut self, count: usize) -> Result<&'a [u8], ConfigError> {
         let (taken, rest) = self.0.split_at_checked(count).ok_or("it ends too early")?;
         self.0 = rest;
         Ok(taken)
     }
 
-    fn number(&mut self) -> Result<usize, String> {
+    fn number(&mut self) -> Result<usize, ConfigError> {
         let bytes = self.bytes(4)?;
         Ok(bytes.iter().fold(0, |number, byte| number << 8 | usize::from(*byte)))
     }
 
     /// Text with its length in two bytes.
-    fn text(&mut self) -> Result<&'a [u8], String> {
+    fn text(&mut self) -> Result<&'a [u8], ConfigError> {
         let length = self.bytes(2)?;
         self.bytes(usize::from(length[0]) << 8 | usize::from(length[1]))
     }
 
-    fn certificate(&mut self, version: usize) -> Result<Vec<u8>, String> {
+    fn certificate(&mut self, version: usize) -> Result<Vec<u8>, ConfigError> {
         if version == 2 {
             let _kind = self.text()?;
         }
@@ -38,12 +39,16 @@ impl<'a> Input<'a> {
     }
 }
 
-pub(super) fn read(bytes: &[u8], password: Option<&Secret>, key_password: Option<&Secret>) -> Result<KeyStore, String> {
+pub(super) fn read(
+    bytes: &[u8],
+    password: Option<&Secret>,
+    key_password: Option<&Secret>,
+) -> Result<KeyStore, ConfigError> {
     let sealed = bytes.len().checked_sub(SEAL_BYTES).ok_or("it ends too early")?;
     if let Some(password) = password
         && !encrypted::check_jks_seal(&bytes[..sealed], &bytes[sealed..], password)
     {
-        return Err("the password is wrong, or the file is corrupt".to_owned());
+        return Err("the password is wrong, or the file is corrupt".into());
     }
     let mut input = Input(&bytes[..sealed]);
     let (_magic, version, count) = (input.number()?, input.number()?, input.number()?);
@@ -57,11 +62,11 @@ pub(super) fn read(bytes: &[u8], password: Option<&Secret>, key_password: Option
                 let encrypted = input.bytes(length)?;
                 let key = encrypted::private_key(encrypted, key_password.or(password).ok_or(NO_PASSWORD)?)?;
                 let length = input.number()?;
-                let chain: Result<_, String> = (0..length).map(|_| input.certificate(version)).collect();
+                let chain: Result<_, ConfigError> = (0..length).map(|_| input.certificate(version)).collect();
                 store.keys.push(KeyEntry { key, chain: chain? });
             }
             2 => store.certificates.push(input.certificate(version)?),
-            _ => return Err("it has an entry of unknown kind".to_owned()),
+            _ => return Err("it has an entry of unknown kind".into()),
         }
     }
     Ok(store)

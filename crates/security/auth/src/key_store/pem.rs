@@ -5,8 +5,9 @@ use crate::encrypted;
 use crate::secret::Secret;
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
+use types::ConfigError;
 
-pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, String> {
+pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, ConfigError> {
     let text = std::str::from_utf8(bytes).map_err(|_| "it is no PEM text")?;
     let (mut keys, mut certificates) = (Vec::new(), Vec::new());
     for section in Sections(text) {
@@ -23,10 +24,10 @@ pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, 
         }
     }
     match (keys.pop(), keys.pop()) {
-        (None, _) if certificates.is_empty() => Err("it has neither a certificate nor a key".to_owned()),
+        (None, _) if certificates.is_empty() => Err("it has neither a certificate nor a key".into()),
         (None, _) => Ok(KeyStore { keys: Vec::new(), certificates }),
-        (Some(_), Some(_)) => Err("it has more than one private key: leave one in it".to_owned()),
-        (Some(_), None) if certificates.is_empty() => Err("it has a private key and no certificate for it".to_owned()),
+        (Some(_), Some(_)) => Err("it has more than one private key: leave one in it".into()),
+        (Some(_), None) if certificates.is_empty() => Err("it has a private key and no certificate for it".into()),
         (Some(key), None) => {
             Ok(KeyStore { keys: vec![KeyEntry { key, chain: certificates }], certificates: Vec::new() })
         }
@@ -37,17 +38,17 @@ pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, 
 struct Sections<'t>(&'t str);
 
 impl<'t> Iterator for Sections<'t> {
-    type Item = Result<(&'t str, Vec<u8>), String>;
+    type Item = Result<(&'t str, Vec<u8>), ConfigError>;
 
     fn next(&mut self) -> Option<Self::Item> {
         let (_, after) = self.0.split_once("-----BEGIN ")?;
         let Some((label, after)) = after.split_once("-----") else {
             self.0 = "";
-            return Some(Err("a line that begins a section has no end".to_owned()));
+            return Some(Err("a line that begins a section has no end".into()));
         };
         let Some((content, rest)) = after.split_once(&format!("-----END {label}-----")) else {
             self.0 = "";
-            return Some(Err(format!("the section {label} has no end")));
+            return Some(Err(format!("the section {label} has no end").into()));
         };
         self.0 = rest;
         if content.contains("Proc-Type") {
@@ -57,6 +58,6 @@ impl<'t> Iterator for Sections<'t> {
         }
         let digits: String = content.split_whitespace().collect();
         let decoded = STANDARD.decode(digits).map_err(|_| format!("the section {label} is not base64"));
-        Some(decoded.map(|content| (label, content)))
+        Some(decoded.map(|content| (label, content)).map_err(ConfigError::from))
     }
 }

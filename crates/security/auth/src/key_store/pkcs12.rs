@@ -5,9 +5,10 @@ use crate::encrypted::WRONG_PASSWORD;
 use crate::secret::Secret;
 use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error;
+use types::ConfigError;
 
 /// Reads a store. Its keys must have the store's password, as keytool enforces.
-pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, String> {
+pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, ConfigError> {
     let archive = Pkcs12Archive::from_pkcs12(bytes, password.map_or("", Secret::reveal));
     let archive = archive.map_err(|error| match error {
         Error::MacError(_) if password.is_none() => "its password is missing".to_owned(),

@@ -8,7 +8,7 @@ fn store(name: &str, password: &str) -> Result<KeyStore, String> {
     let bytes = std::fs::read(&path).expect("the store is there");
     let kind = if name.ends_with(".pem") { StoreKind::Pem } else { StoreKind::Java };
     let password = Some(Secret::new(password)).filter(|password| !password.reveal().is_empty());
-    KeyStore::read(&bytes, kind, password.as_ref(), None)
+    Ok(KeyStore::read(&bytes, kind, password.as_ref(), None)?)
 }
 
 fn names(certificates: &[Vec<u8>]) -> Vec<String> {

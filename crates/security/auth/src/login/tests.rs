@@ -19,9 +19,9 @@ impl Accounts for Users {
     fn delegation_token(&self, hash: ScramHash, token_id: &str) -> Option<(String, ScramCredential, i64)> {
         (token_id == "id").then(|| ("alice".to_owned(), credential(hash), 7))
     }
-    fn bearer(&self, token: &str) -> Result<BearerToken, String> {
+    fn bearer(&self, token: &str) -> Result<BearerToken, crate::AuthError> {
         let good = BearerToken { principal: "alice".to_owned(), ends_ms: 9 };
-        if token == "right" { Ok(good) } else { Err("it has expired".to_owned()) }
+        if token == "right" { Ok(good) } else { Err("it has expired".into()) }
     }
     fn nonce(&self) -> String {
         "theirs".to_owned()

@@ -7,6 +7,7 @@ mod scalar;
 
 use super::shape::{Field, Shape};
 use crate::cast::text_of;
+use crate::error::FormatError;
 use crate::json::{self, Times};
 use crate::types::Type;
 use crate::value::Value;
@@ -27,7 +28,7 @@ pub(crate) struct Codec {
 pub(super) type Cell<'a> = (&'a (String, Type), &'a Value);
 
 impl Codec {
-    pub(super) fn new(schema: Arc<Schema>, message: Vec<usize>) -> Result<Codec, String> {
+    pub(super) fn new(schema: Arc<Schema>, message: Vec<usize>) -> Result<Codec, FormatError> {
         Ok(Codec { shape: Shape::of(&schema, &message)?, schema, message })
     }
 
@@ -98,31 +99,31 @@ impl Codec {
     }
 
     /// The data of one value, without a prefix. The error says what does not fit the schema.
-    pub(super) fn write_value(&self, value: &Value, of: &Type) -> Result<Vec<u8>, String> {
+    pub(super) fn write_value(&self, value: &Value, of: &Type) -> Result<Vec<u8>, FormatError> {
         let mut text = String::new();
         self.write_part(value, of, &self.shape, &mut text)?;
         self.encode(text)
     }
 
     /// The same for columns, which become the fields of a record.
-    pub(super) fn write_columns(&self, columns: &[(String, Type)], values: &[Value]) -> Result<Vec<u8>, String> {
+    pub(super) fn write_columns(&self, columns: &[(String, Type)], values: &[Value]) -> Result<Vec<u8>, FormatError> {
         let mut text = String::with_capacity(16 * values.len());
         let cells: Vec<Cell<'_>> = columns.iter().zip(values).collect();
         self.write_struct(&cells, &self.shape, &mut text)?;
         self.encode(text)
     }
 
-    fn encode(&self, text: String) -> Result<Vec<u8>, String> {
+    fn encode(&self, text: String) -> Result<Vec<u8>, FormatError> {
         let json = serde_json::from_str(&text).map_err(|error| error.to_string())?;
         let data = match &*self.schema {
             Schema::Avro(_) => self.schema.encode(&json, Form::People),
             Schema::Protobuf(schema) => schema.encode(&self.message, &json),
             Schema::Json(schema) => schema.validate(&json).map(|()| text.into_bytes()),
         };
-        data.map_err(|invalid| invalid.to_string())
+        Ok(data.map_err(|invalid| invalid.to_string())?)
     }
 
-    fn write_part(&self, value: &Value, of: &Type, shape: &Shape, to: &mut String) -> Result<(), String> {
+    fn write_part(&self, value: &Value, of: &Type, shape: &Shape, to: &mut String) -> Result<(), FormatError> {
         match (value, of, shape) {
             (Value::Array(items), Type::Array(of), Shape::Array(shape)) => {
                 to.push('[');
@@ -157,7 +158,7 @@ impl Codec {
         Ok(())
     }
 
-    fn write_struct(&self, cells: &[Cell<'_>], shape: &Shape, to: &mut String) -> Result<(), String> {
+    fn write_struct(&self, cells: &[Cell<'_>], shape: &Shape, to: &mut String) -> Result<(), FormatError> {
         let Shape::Record(fields) = shape else {
             let cells = cells.iter().map(|((name, of), value)| ((name.as_str(), of), *value));
             json::write_object(cells, Times::Numbers, to);
@@ -189,13 +190,15 @@ pub(crate) fn field_of(fields: &[Field], column: &str) -> Option<usize> {
 }
 
 /// A value for which the schema has no field is an error, since it would be lost.
-fn cells_by_field<'a>(cells: &[Cell<'a>], fields: &[Field]) -> Result<Vec<Option<Cell<'a>>>, String> {
+fn cells_by_field<'a>(cells: &[Cell<'a>], fields: &[Field]) -> Result<Vec<Option<Cell<'a>>>, FormatError> {
     let mut found = vec![None; fields.len()];
     for cell @ ((name, _), value) in cells {
         match field_of(fields, name) {
             Some(at) => found[at] = Some(*cell),
             None if value.is_null() => {}
-            None => return Err(format!("there is no field {name}; register a version of the schema that has it")),
+            None => {
+                return Err(format!("there is no field {name}; register a version of the schema that has it").into());
+            }
         }
     }
     Ok(found)

@@ -10,6 +10,7 @@ mod test_registry;
 #[cfg(test)]
 mod tests;
 
+use crate::error::FormatError;
 use crate::error::{Result, refuse};
 use crate::json::{self, Reader, Times};
 use crate::types::Type;
@@ -225,7 +226,7 @@ impl Layout {
     }
 
     /// Fetches the schema that these bytes name, if they name one. [`Layout::decode`] finds it in the cache then.
-    pub(crate) fn fetch_schema(&self, bytes: Option<&[u8]>) -> std::result::Result<(), String> {
+    pub(crate) fn fetch_schema(&self, bytes: Option<&[u8]>) -> std::result::Result<(), FormatError> {
         let registry = self.schemas.as_ref().and_then(|schemas| schemas.registry.as_ref());
         registry.zip(bytes).map_or(Ok(()), |(registry, bytes)| registry.fetch(bytes))
     }
@@ -273,20 +274,20 @@ impl Layout {
     ///
     /// # Errors
     /// Says why it cannot be done.
-    pub(crate) fn write(&self, values: &[Value]) -> std::result::Result<Option<Vec<u8>>, String> {
+    pub(crate) fn write(&self, values: &[Value]) -> std::result::Result<Option<Vec<u8>>, FormatError> {
         let Some(schemas) = self.schemas.as_ref().filter(|_| !self.columns.is_empty()) else {
             return Ok(self.encode(values));
         };
         let in_subject =
             |why: String| format!("a record cannot be written by the schema of {}: {why}", schemas.subject);
-        let target = schemas.target().map_err(in_subject)?;
+        let target = schemas.target().map_err(|error| in_subject(error.into()))?;
         let data = match &self.columns[..] {
             // Serializers write a single null as no bytes at all.
             [_] if !self.is_wrapped && values[0].is_null() => return Ok(None),
             [(_, of)] if !self.is_wrapped => target.codec.write_value(&values[0], of),
             columns => target.codec.write_columns(columns, values),
         };
-        Ok(Some([&target.prefix[..], &data.map_err(in_subject)?].concat()))
+        Ok(Some([&target.prefix[..], &data.map_err(|error| in_subject(error.into()))?].concat()))
     }
 
     /// Writes the columns' values in a format that needs no schema; `None` for a key that is no key at all.

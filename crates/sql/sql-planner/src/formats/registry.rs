@@ -6,6 +6,7 @@
 
 use super::codec::Codec;
 use super::schema::WrittenSchema;
+use crate::error::FormatError;
 use schema_formats::{Schema, SchemaType, wire};
 use std::collections::BTreeMap;
 use std::fmt;
@@ -18,13 +19,13 @@ const CODECS_MAX: usize = 1000;
 #[expect(clippy::missing_errors_doc, reason = "the errors are the same for all methods")]
 pub trait Schemas: Send + Sync {
     /// The schema with this id. It is called for each record, so known schemas have to come from a cache.
-    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, String>;
+    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError>;
 
     /// The id of the latest version of a subject.
-    fn latest_id(&self, subject: &str) -> Result<Option<i32>, String>;
+    fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError>;
 
     /// The id of a schema, if it is registered under its subject.
-    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, String>;
+    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, FormatError>;
 }
 
 /// A schema's id, and the place of a Protobuf message in it.
@@ -49,7 +50,7 @@ impl Registry {
     }
 
     /// Fails if the registry cannot say whether it has the schema that a key or value names.
-    pub(crate) fn fetch(&self, bytes: &[u8]) -> Result<(), String> {
+    pub(crate) fn fetch(&self, bytes: &[u8]) -> Result<(), FormatError> {
         wire::unframe(bytes).map_or(Ok(()), |(id, _)| self.schemas.by_id(id).map(drop))
     }
 
@@ -65,13 +66,13 @@ impl Registry {
     }
 
     /// The schema that the options name, or else the latest one of a subject; `None` if the subject has none.
-    pub(crate) fn declared(&self, subject: &str, options: &SchemaOptions) -> Result<Option<Arc<Codec>>, String> {
+    pub(crate) fn declared(&self, subject: &str, options: &SchemaOptions) -> Result<Option<Arc<Codec>>, FormatError> {
         let id = options.id.map_or_else(|| self.schemas.latest_id(subject), |id| Ok(Some(id)))?;
         id.map(|id| self.named(id, options)).transpose()
     }
 
     /// In Protobuf the options may name a message; the first one is the default.
-    fn named(&self, id: i32, options: &SchemaOptions) -> Result<Arc<Codec>, String> {
+    fn named(&self, id: i32, options: &SchemaOptions) -> Result<Arc<Codec>, FormatError> {
         let unknown = || format!("the registry has no schema with the id {id}; `thalweg schema list` shows the ids");
         let schema = self.schemas.by_id(id)?.ok_or_else(unknown)?;
         let message = match (&*schema, &options.full_name) {
@@ -85,7 +86,7 @@ impl Registry {
         self.codec((id, message), schema)
     }
 
-    fn codec(&self, key: CodecKey, schema: Arc<Schema>) -> Result<Arc<Codec>, String> {
+    fn codec(&self, key: CodecKey, schema: Arc<Schema>) -> Result<Arc<Codec>, FormatError> {
         let mut codecs = self.codecs.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = codecs.get(&key) {
             return Ok(Arc::clone(known));
@@ -150,7 +151,7 @@ impl TopicSchemas {
     }
 
     /// The schema to write with.
-    pub(super) fn target(&self) -> Result<Arc<Target>, String> {
+    pub(super) fn target(&self) -> Result<Arc<Target>, FormatError> {
         let mut target = self.target.lock().unwrap_or_else(PoisonError::into_inner);
         if let Some(known) = &*target {
             return Ok(Arc::clone(known));
@@ -158,7 +159,7 @@ impl TopicSchemas {
         Ok(Arc::clone(target.insert(Arc::new(self.find_target()?))))
     }
 
-    fn find_target(&self) -> Result<Target, String> {
+    fn find_target(&self) -> Result<Target, FormatError> {
         let Some(registry) = &self.registry else {
             let own = self.own.as_ref().ok_or("Protobuf cannot express these columns")?;
             let schema = Schema::parse(own.kind, &own.text, &[]).map_err(|invalid| invalid.to_string())?;

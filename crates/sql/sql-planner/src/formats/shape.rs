@@ -8,6 +8,7 @@ mod json;
 mod protobuf;
 
 use crate::decimal::DIGITS_MAX;
+use crate::error::FormatError;
 use crate::types::Type;
 use schema_formats::Schema;
 
@@ -49,7 +50,7 @@ pub(crate) enum Case {
 
 impl Shape {
     /// `message` is the place of a Protobuf message in its schema; other formats ignore it.
-    pub(super) fn of(schema: &Schema, message: &[usize]) -> Result<Shape, String> {
+    pub(super) fn of(schema: &Schema, message: &[usize]) -> Result<Shape, FormatError> {
         let parsed = |text: String| serde_json::from_str(&text).map_err(|error| error.to_string());
         let mut walk = Walk::default();
         let shape = match schema {
@@ -60,7 +61,11 @@ impl Shape {
                 protobuf::record(&found, &mut walk)
             }
         };
-        if walk.parts > PARTS_MAX { Err(format!("the schema has more than {PARTS_MAX} parts")) } else { Ok(shape) }
+        if walk.parts > PARTS_MAX {
+            Err(format!("the schema has more than {PARTS_MAX} parts").into())
+        } else {
+            Ok(shape)
+        }
     }
 
     /// The type of a column that holds such data.

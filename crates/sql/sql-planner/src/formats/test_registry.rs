@@ -47,15 +47,15 @@ impl TestRegistry {
 }
 
 impl Schemas for TestRegistry {
-    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, String> {
+    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, crate::FormatError> {
         Ok(self.known().schemas.get(&id).cloned())
     }
 
-    fn latest_id(&self, subject: &str) -> Result<Option<i32>, String> {
+    fn latest_id(&self, subject: &str) -> Result<Option<i32>, crate::FormatError> {
         Ok(self.known().subjects.get(subject).and_then(|ids| ids.last().copied()))
     }
 
-    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, String> {
+    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, crate::FormatError> {
         let text = Schema::parse(schema.kind, &schema.text, &[]).map_err(|invalid| invalid.to_string())?.text();
         let known = self.known();
         let mut ids = known.subjects.get(&schema.subject).into_iter().flatten().copied();

@@ -120,16 +120,16 @@ fn a_table_whose_keys_name_schemas_is_repartitioned_for_a_join() {
 struct Unreachable;
 
 impl crate::Schemas for Unreachable {
-    fn by_id(&self, _: i32) -> Result<Option<Arc<schema_formats::Schema>>, String> {
-        Err("no answer".to_owned())
+    fn by_id(&self, _: i32) -> Result<Option<Arc<schema_formats::Schema>>, crate::FormatError> {
+        Err("no answer".into())
     }
 
-    fn latest_id(&self, _: &str) -> Result<Option<i32>, String> {
-        Err("no answer".to_owned())
+    fn latest_id(&self, _: &str) -> Result<Option<i32>, crate::FormatError> {
+        Err("no answer".into())
     }
 
-    fn id_of(&self, _: &WrittenSchema) -> Result<Option<i32>, String> {
-        Err("no answer".to_owned())
+    fn id_of(&self, _: &WrittenSchema) -> Result<Option<i32>, crate::FormatError> {
+        Err("no answer".into())
     }
 }
 

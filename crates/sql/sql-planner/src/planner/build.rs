@@ -202,7 +202,7 @@ impl Builder<'_> {
         let topic = self.topology.stream::<Vec<u8>, Option<Vec<u8>>>(&source.topic);
         let left_out = self.left_out.clone();
         let mut events: Events = topic.try_decode(move |raw| {
-            reader.fetch_schemas(raw).map_err(Fault::Unavailable)?;
+            reader.fetch_schemas(raw).map_err(|error| Fault::Unavailable(error.into()))?;
             let read = reader.read(raw);
             if read.is_none() {
                 left_out.fetch_add(1, Ordering::Relaxed);

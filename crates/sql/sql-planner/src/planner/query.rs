@@ -135,7 +135,9 @@ impl Writer {
                 if from.decode(bare, |_| true, |at, value| parts[at] = value).is_none() {
                     return Ok(None);
                 }
-                let Some(mut written) = to.write(&parts).map_err(Fault::Result)? else { return Ok(None) };
+                let Some(mut written) = to.write(&parts).map_err(|error| Fault::Result(error.into()))? else {
+                    return Ok(None);
+                };
                 written.extend_from_slice(&key[bare.len()..]);
                 written
             }
@@ -188,7 +190,7 @@ impl<K: Bounded> Processor<K, Option<Row>> for WriteRows {
                 if parts.len() == 1 && parts[0].is_null() {
                     None
                 } else {
-                    layout.write(&parts).map_err(Fault::Result)?
+                    layout.write(&parts).map_err(|error| Fault::Result(error.into()))?
                 }
             }
             _ => match record.key {
@@ -206,7 +208,7 @@ impl<K: Bounded> Processor<K, Option<Row>> for WriteRows {
                 }
                 self.values.clear();
                 self.values.extend(writer.values.iter().map(|one| one.value(row)));
-                writer.value.write(&self.values).map_err(Fault::Result)?
+                writer.value.write(&self.values).map_err(|error| Fault::Result(error.into()))?
             }
             None => None,
         };

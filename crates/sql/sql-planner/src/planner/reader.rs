@@ -1,5 +1,6 @@
 //! Records of topics as rows.
 
+use crate::error::FormatError;
 use crate::expr::Expr;
 use crate::formats::{Format, Layout};
 use crate::planner::build::Key;
@@ -82,7 +83,7 @@ impl Reader {
     }
 
     /// Fetches the schemas that a record names, so that a registry that fails is not taken for a bad record.
-    pub(crate) fn fetch_schemas(&self, raw: &Raw<'_>) -> Result<(), String> {
+    pub(crate) fn fetch_schemas(&self, raw: &Raw<'_>) -> Result<(), FormatError> {
         self.source.key.fetch_schema(raw.key.filter(|_| self.source.keys() > 0))?;
         self.source.value.fetch_schema(raw.value.filter(|_| self.uses_value))
     }

@@ -13,6 +13,7 @@ use schema_formats::rest::encoded;
 use schema_formats::{Import, Schema, SchemaType};
 use serde::Deserialize;
 use serde_json::json;
+use sql_planner::FormatError;
 use sql_planner::WrittenSchema;
 use std::error::Error;
 use std::sync::Arc;
@@ -69,23 +70,23 @@ impl RemoteRegistry {
         Ok(RemoteRegistry { url, tls, authorization, cache: Mutex::default() })
     }
 
-    pub(super) fn register(&self, schema: &WrittenSchema) -> Result<(), String> {
+    pub(super) fn register(&self, schema: &WrittenSchema) -> Result<(), FormatError> {
         let path = format!("/subjects/{}/versions", encoded(&schema.subject));
-        self.ask(&path, Some(schema))?.map(drop).ok_or_else(|| self.failure(&path, "it does not know this call"))
+        Ok(self.ask(&path, Some(schema))?.map(drop).ok_or_else(|| self.failure(&path, "it does not know this call"))?)
     }
 
-    fn fetch(&self, id: i32) -> Result<Option<Schema>, String> {
+    fn fetch(&self, id: i32) -> Result<Option<Schema>, FormatError> {
         let path = format!("/schemas/ids/{id}");
         let Some(version) = self.ask(&path, None)? else { return Ok(None) };
         let (mut imports, mut left) = (Vec::new(), REFERENCES_MAX);
         self.import(&version.references, &mut imports, &mut left)?;
         let kind = SchemaType::from_name(version.schema_type.as_deref().unwrap_or("AVRO"));
         let (kind, text) = kind.zip(version.schema).ok_or_else(|| self.failure(&path, "its answer has no schema"))?;
-        Schema::parse(kind, &text, &imports).map(Some).map_err(|invalid| self.failure(&path, invalid))
+        Ok(Schema::parse(kind, &text, &imports).map(Some).map_err(|invalid| self.failure(&path, invalid))?)
     }
 
     /// Adds the schemas of these references, each after those that it refers to itself.
-    fn import(&self, references: &[Reference], imports: &mut Vec<Import>, left: &mut usize) -> Result<(), String> {
+    fn import(&self, references: &[Reference], imports: &mut Vec<Import>, left: &mut usize) -> Result<(), FormatError> {
         for Reference { name, subject, version } in references {
             if imports.iter().any(|known| known.name == *name) {
                 continue;
@@ -94,7 +95,7 @@ impl RemoteRegistry {
             let too_many = || self.failure(&path, format!("a schema has more than {REFERENCES_MAX} references"));
             *left = left.checked_sub(1).ok_or_else(too_many)?;
             let Some(Version { schema: Some(text), references, .. }) = self.ask(&path, None)? else {
-                return Err(self.failure(&path, "a schema refers to this version, which is not there"));
+                return Err(self.failure(&path, "a schema refers to this version, which is not there").into());
             };
             self.import(&references, imports, left)?;
             imports.push(Import { name: name.clone(), text });
@@ -103,7 +104,7 @@ impl RemoteRegistry {
     }
 
     /// Gets what is at `path`, or posts a schema there. `None` stands for the status 404.
-    fn ask(&self, path: &str, posted: Option<&WrittenSchema>) -> Result<Option<Version>, String> {
+    fn ask(&self, path: &str, posted: Option<&WrittenSchema>) -> Result<Option<Version>, FormatError> {
         let exchange = || -> Result<(StatusCode, Vec<u8>), Failure> {
             let request = self.request(path, posted)?;
             let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
@@ -114,12 +115,16 @@ impl RemoteRegistry {
         let answered = std::thread::scope(|scope| scope.spawn(exchange).join());
         let answered = answered.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
         match answered.map_err(|error| self.failure(path, format!("{error}; check its address")))? {
-            (StatusCode::OK, body) => serde_json::from_slice(&body).map(Some).map_err(|why| self.failure(path, why)),
+            (StatusCode::OK, body) => {
+                Ok(serde_json::from_slice(&body).map(Some).map_err(|why| self.failure(path, why))?)
+            }
             (StatusCode::NOT_FOUND, _) => Ok(None),
-            (StatusCode::UNAUTHORIZED, _) => Err(self.failure(path, "set basic.auth.user.info to USER:PASSWORD")),
+            (StatusCode::UNAUTHORIZED, _) => {
+                Err(self.failure(path, "set basic.auth.user.info to USER:PASSWORD").into())
+            }
             (status, body) => {
                 let said: String = String::from_utf8_lossy(&body).chars().take(1000).collect();
-                Err(self.failure(path, format!("{status}: {said}")))
+                Err(self.failure(path, format!("{status}: {said}")).into())
             }
         }
     }
@@ -142,15 +147,15 @@ impl RemoteRegistry {
 }
 
 impl sql_planner::Schemas for RemoteRegistry {
-    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, String> {
+    fn by_id(&self, id: i32) -> Result<Option<Arc<Schema>>, FormatError> {
         self.cache.lock().get(id, || self.fetch(id))
     }
 
-    fn latest_id(&self, subject: &str) -> Result<Option<i32>, String> {
+    fn latest_id(&self, subject: &str) -> Result<Option<i32>, FormatError> {
         Ok(self.ask(&format!("/subjects/{}/versions/latest", encoded(subject)), None)?.and_then(|found| found.id))
     }
 
-    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, String> {
+    fn id_of(&self, schema: &WrittenSchema) -> Result<Option<i32>, FormatError> {
         Ok(self.ask(&format!("/subjects/{}", encoded(&schema.subject)), Some(schema))?.and_then(|found| found.id))
     }
 }

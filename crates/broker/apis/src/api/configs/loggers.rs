@@ -64,13 +64,15 @@ fn change(levels: &mut LogLevels, config: &AlterableConfig<'_>) -> Result<(), Re
     let logger = &*config.name;
     match (config.config_operation, config.value.as_deref()) {
         (SET, None) => Err(refused(format!("a level for {} is missing", telemetry::shown(logger)))),
-        (SET, Some(level)) if LEVELS.contains(&level) => levels.set(logger, level).map_err(invalid),
+        (SET, Some(level)) if LEVELS.contains(&level) => {
+            levels.set(logger, level).map_err(|error| invalid(error.into()))
+        }
         (SET, Some(level)) => {
             let level = telemetry::shown(level);
             Err(invalid(format!("`{level}` is no log level: valid are {}", LEVELS.join(", "))))
         }
-        (DELETE, _) if logger == ROOT_LOGGER => levels.unset(logger).map_err(refused),
-        (DELETE, _) => levels.unset(logger).map_err(invalid),
+        (DELETE, _) if logger == ROOT_LOGGER => levels.unset(logger).map_err(|error| refused(error.into())),
+        (DELETE, _) => levels.unset(logger).map_err(|error| invalid(error.into())),
         (operation, _) => Err(refused(format!("operation {operation} is not for a logger: set or delete its level"))),
     }
 }

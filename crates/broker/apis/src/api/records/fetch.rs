@@ -28,7 +28,7 @@ use plan::{Place, Plan, Target};
 pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchRequest<'_>) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
     if let Err(reason) = crate::api::check_named(named) {
-        return Reply::Close(reason);
+        return Reply::Close(reason.into());
     }
     let mut plan = match Plan::make(broker, caller, request) {
         Ok(plan) => plan,
@@ -44,7 +44,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     if attempt.is_enough(&plan) && !attempt.is_tiered {
         return match respond::encode(broker, caller, &plan, attempt) {
             Ok(outgoing) => Reply::Now(outgoing),
-            Err(reason) => Reply::Close(reason),
+            Err(reason) => Reply::Close(reason.into()),
         };
     }
     let deadline = broker.context.clock.monotonic().plus_millis(i64::from(plan.max_wait_ms));

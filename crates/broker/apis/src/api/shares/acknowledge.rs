@@ -24,7 +24,7 @@ pub(crate) fn handle(
 ) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
     if let Err(reason) = crate::api::check_named(named) {
-        return Reply::Close(reason);
+        return Reply::Close(reason.into());
     }
     let counted = member(&coordinators.context, caller, request.group_id.as_deref(), request.member_id.as_deref());
     let counted = counted.and_then(|(group, member)| {

@@ -63,7 +63,7 @@ pub(crate) fn handle(
 ) -> Reply {
     let named = request.topics.iter().map(|topic| topic.partitions.len().max(1)).sum();
     if let Err(reason) = crate::api::check_named(named) {
-        return Reply::Close(reason);
+        return Reply::Close(reason.into());
     }
     let (plan, settling) = match begin(broker, caller, cx, request) {
         Ok(begun) => begun,

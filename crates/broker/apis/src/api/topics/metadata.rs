@@ -53,7 +53,7 @@ pub(crate) fn handle(
 
 fn answer(broker: &Arc<Broker>, caller: &Caller, request: &MetadataRequest<'_>, listed: Listed) -> Reply {
     if let Err(reason) = crate::api::check_named(request.topics.as_ref().map_or(0, Vec::len)) {
-        return Reply::Close(reason);
+        return Reply::Close(reason.into());
     }
     let Some(mut asked) = asked(caller.version(), request) else { return caller.now(&ids_refused(request)) };
     let listener = caller.listener().to_owned();

@@ -17,6 +17,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use types::Clock;
+use types::ConfigError;
 
 /// Opening this many partitions at once takes much memory that a node at rest does not need, so it is given back.
 const MANY_PARTITIONS: usize = 256;
@@ -38,7 +39,7 @@ impl Policies {
         clock: &Arc<dyn Clock>,
         replicas: &Arc<Replicas>,
         authentication: &Arc<Authentication>,
-    ) -> Result<Policies, String> {
+    ) -> Result<Policies, ConfigError> {
         let quotas = ConnectionQuotas::new(connection_limits(config, &MetadataImage::default())?);
         let (rights, throttle) = (Arc::new(Authorization::new(config, clock)?), Arc::new(Throttle::new(config)));
         let (replicas, authentication) = (Arc::clone(replicas), Arc::clone(authentication));
@@ -116,7 +117,7 @@ pub(super) fn subscriber(
 }
 
 /// How many connections may be open, as the node's file or a dynamic config says.
-fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<QuotaLimits, String> {
+fn connection_limits(config: &NodeConfig, image: &MetadataImage) -> Result<QuotaLimits, ConfigError> {
     let value = |name: &str| node_context::broker_config(config, image, name).unwrap_or_default();
     let limit = |name: &str| value(name).parse().unwrap_or(usize::MAX);
     let mut per_ip_overrides = BTreeMap::new();

@@ -43,7 +43,7 @@ fn rule(text: &str) -> Result<String, String> {
     if text.contains(',') {
         return Err("a rule cannot contain a comma; repeat the option instead".to_owned());
     }
-    Masks::default().add(text).map(|()| text.to_owned())
+    Ok(Masks::default().add(text).map(|()| text.to_owned())?)
 }
 
 impl ConsoleOptions {

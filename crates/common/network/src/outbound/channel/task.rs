@@ -2,6 +2,7 @@
 
 use super::ChannelOptions;
 use crate::connection::input::{Input, Received};
+use crate::error::ProtocolError;
 use crate::pool::NoPool;
 use crate::request_memory::Share;
 use crate::transport::Transport;
@@ -137,7 +138,7 @@ impl Task {
             };
             let received = match self.receive(cx) {
                 Ok(received) => received,
-                Err(reason) => return Poll::Ready(reason),
+                Err(reason) => return Poll::Ready(reason.into()),
             };
             if self.closing && self.in_flight.is_empty() && self.out.is_empty() && !self.transport.holds_back() {
                 self.transport.say_goodbye(cx);
@@ -228,13 +229,13 @@ impl Task {
         }
     }
 
-    fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, String> {
+    fn receive(&mut self, cx: &mut Context<'_>) -> Result<bool, ProtocolError> {
         match self.input.receive(&mut self.transport, cx) {
             // A client's own connections share no memory that could be used up.
             Ok(Received::Nothing | Received::Starved) => return Ok(false),
             Ok(Received::Bytes(_)) => {}
-            Ok(Received::End) => return Err("the broker closed it".to_owned()),
-            Err(error) => return Err(error.to_string()),
+            Ok(Received::End) => return Err("the broker closed it".into()),
+            Err(error) => return Err(error.to_string().into()),
         }
         while let Some(frame) = self.input.next_frame()? {
             let bytes = self.input.take_frame(frame);
@@ -243,8 +244,8 @@ impl Task {
             match self.in_flight.pop_front() {
                 // The receiver is gone when the caller was cancelled.
                 Some((expected, reply)) if Some(expected) == id => drop(reply.send(bytes)),
-                Some((expected, _)) => return Err(format!("response {id:?} came where {expected} was due")),
-                None => return Err("a response came that nothing asked for".to_owned()),
+                Some((expected, _)) => return Err(format!("response {id:?} came where {expected} was due").into()),
+                None => return Err("a response came that nothing asked for".into()),
             }
         }
         self.input.rest();

@@ -10,6 +10,7 @@ use rustls::version::{TLS12, TLS13};
 use rustls::{ClientConfig, NamedGroup, RootCertStore, ServerConfig, SupportedCipherSuite, SupportedProtocolVersion};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use types::ConfigError;
 
 /// Where systems keep the certificates that everybody trusts, for clients without a trust store.
 const SYSTEM_ROOTS: &[&str] =
@@ -49,13 +50,13 @@ struct Store {
 }
 
 impl Store {
-    fn load(&self) -> Result<KeyStore, String> {
+    fn load(&self) -> Result<KeyStore, ConfigError> {
         let bytes = match &self.source {
             Source::File(path) => std::fs::read(path).map_err(|error| self.wrong(&error.to_string()))?,
             Source::Text(text) => text.reveal().as_bytes().to_vec(),
         };
         let read = KeyStore::read(&bytes, self.kind, self.password.as_ref(), self.key_password.as_ref());
-        read.map_err(|why| self.wrong(&why))
+        Ok(read.map_err(|why| self.wrong(&why))?)
     }
 
     fn wrong(&self, why: &str) -> String {
@@ -84,13 +85,15 @@ impl TlsSettings {
     ///
     /// # Errors
     /// The config that is wrong, and what would be right.
-    pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<TlsSettings, String> {
+    pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<TlsSettings, ConfigError> {
         let value = |name: &str| value(name).filter(|value| !value.trim().is_empty());
         let client_auth = match value("ssl.client.auth").as_deref() {
             None | Some("none") => ClientAuth::None,
             Some("requested") => ClientAuth::Requested,
             Some("required") => ClientAuth::Required,
-            Some(other) => return Err(format!("ssl.client.auth is {other}: there are none, requested and required")),
+            Some(other) => {
+                return Err(format!("ssl.client.auth is {other}: there are none, requested and required").into());
+            }
         };
         let listed = |name: &str| -> Vec<String> {
             value(name).iter().flat_map(|list| list.split(',')).map(|word| word.trim().to_owned()).collect()
@@ -121,7 +124,7 @@ impl TlsSettings {
         })
     }
 
-    fn provider(&self) -> Result<Arc<CryptoProvider>, String> {
+    fn provider(&self) -> Result<Arc<CryptoProvider>, ConfigError> {
         let mut provider = crypto();
         if !self.cipher_suites.is_empty() {
             // Java's names are the standard's; rustls says which version the newer ones belong to.
@@ -132,25 +135,25 @@ impl TlsSettings {
             provider.cipher_suites.sort_by_key(place);
             if provider.cipher_suites.is_empty() {
                 let known: Vec<String> = crypto().cipher_suites.iter().map(name).collect();
-                return Err(format!("ssl.cipher.suites names none that there is: {}", known.join(", ")));
+                return Err(format!("ssl.cipher.suites names none that there is: {}", known.join(", ")).into());
             }
         }
         Ok(Arc::new(provider))
     }
 
-    fn key(&self) -> Result<Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>, String> {
+    fn key(&self) -> Result<Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>, ConfigError> {
         let Some(store) = &self.keys else { return Ok(None) };
         let KeyEntry { key, chain } =
             store.load()?.keys.into_iter().next().ok_or_else(|| store.wrong("it has no key"))?;
         if chain.is_empty() {
-            return Err(store.wrong("its key has no certificate"));
+            return Err(store.wrong("its key has no certificate").into());
         }
         let key = PrivateKeyDer::try_from(key).map_err(|why| store.wrong(why))?;
         Ok(Some((chain.into_iter().map(CertificateDer::from).collect(), key)))
     }
 
     /// The certificates that others' are checked against.
-    fn roots(&self) -> Result<Option<(RootCertStore, Vec<CertificateDer<'static>>)>, String> {
+    fn roots(&self) -> Result<Option<(RootCertStore, Vec<CertificateDer<'static>>)>, ConfigError> {
         let Some(store) = &self.trusted else { return Ok(None) };
         let mut roots = RootCertStore::empty();
         let loaded = store.load()?;
@@ -164,7 +167,7 @@ impl TlsSettings {
             added.map_err(|error| store.wrong(&format!("its certificate `{}`: {error}", name())))?;
         }
         if trusted.is_empty() {
-            return Err(store.wrong("it has no certificate"));
+            return Err(store.wrong("it has no certificate").into());
         }
         Ok(Some((roots, trusted)))
     }
@@ -183,7 +186,7 @@ fn crypto() -> CryptoProvider {
     provider
 }
 
-fn key_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, String> {
+fn key_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, ConfigError> {
     let key_password = value("ssl.key.password").map(Secret::new);
     if let Some(key) = value("ssl.keystore.key") {
         let chain = value("ssl.keystore.certificate.chain")
@@ -207,7 +210,7 @@ fn key_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, S
     }))
 }
 
-fn trust_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, String> {
+fn trust_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>, ConfigError> {
     let (config, source, kind) = if let Some(text) = value("ssl.truststore.certificates") {
         ("ssl.truststore.certificates", Source::Text(Secret::new(text)), StoreKind::Pem)
     } else if let Some(path) = value("ssl.truststore.location") {
@@ -219,18 +222,18 @@ fn trust_source(value: &dyn Fn(&str) -> Option<String>) -> Result<Option<Store>,
     Ok(Some(Store { config, source, kind, password, key_password: None }))
 }
 
-fn kind_of(value: &dyn Fn(&str) -> Option<String>, config: &str) -> Result<StoreKind, String> {
+fn kind_of(value: &dyn Fn(&str) -> Option<String>, config: &str) -> Result<StoreKind, ConfigError> {
     let kind = value(config).unwrap_or_else(|| "JKS".to_owned());
-    StoreKind::parse(&kind).map_err(|why| format!("{config}: {why}"))
+    StoreKind::parse(&kind).map_err(|why| format!("{config}: {why}").into())
 }
 
-fn versions(names: &[String]) -> Result<Vec<&'static SupportedProtocolVersion>, String> {
+fn versions(names: &[String]) -> Result<Vec<&'static SupportedProtocolVersion>, ConfigError> {
     let known = |name: &str| match name {
         "TLSv1.2" => Ok(&TLS12),
         "TLSv1.3" => Ok(&TLS13),
         _ => Err(format!("ssl.enabled.protocols names {name}: there are TLSv1.2 and TLSv1.3, older ones are broken")),
     };
-    if names.is_empty() { Ok(vec![&TLS13, &TLS12]) } else { names.iter().map(|name| known(name)).collect() }
+    if names.is_empty() { Ok(vec![&TLS13, &TLS12]) } else { names.iter().map(|name| Ok(known(name)?)).collect() }
 }
 
 /// The configurations of a listener, for two kinds of clients. A server of rustls takes P-384 from everybody who has
@@ -252,11 +255,11 @@ impl Server {
 }
 
 /// Reads the files for both.
-pub(super) fn server(settings: &TlsSettings) -> Result<Server, String> {
+pub(super) fn server(settings: &TlsSettings) -> Result<Server, ConfigError> {
     Ok(Server { quick: Arc::new(with_curves(settings, QUICK)?), slow: Arc::new(with_curves(settings, &[SECP384R1])?) })
 }
 
-fn with_curves(settings: &TlsSettings, curves: &[&'static dyn SupportedKxGroup]) -> Result<ServerConfig, String> {
+fn with_curves(settings: &TlsSettings, curves: &[&'static dyn SupportedKxGroup]) -> Result<ServerConfig, ConfigError> {
     let provider = Arc::new(CryptoProvider { kx_groups: curves.to_vec(), ..(*settings.provider()?).clone() });
     let builder = ServerConfig::builder_with_provider(Arc::clone(&provider));
     let builder = builder.with_protocol_versions(&settings.versions).map_err(|error| error.to_string())?;
@@ -283,7 +286,7 @@ fn with_curves(settings: &TlsSettings, curves: &[&'static dyn SupportedKxGroup])
 }
 
 /// The configuration of a client.
-pub(super) fn client(settings: &TlsSettings) -> Result<ClientConfig, String> {
+pub(super) fn client(settings: &TlsSettings) -> Result<ClientConfig, ConfigError> {
     let provider = settings.provider()?;
     let (roots, trusted) = match settings.roots()? {
         Some(named) => named,
@@ -299,7 +302,7 @@ pub(super) fn client(settings: &TlsSettings) -> Result<ClientConfig, String> {
     let builder = builder.with_protocol_versions(&settings.versions).map_err(|error| error.to_string())?;
     let builder = builder.dangerous().with_custom_certificate_verifier(Arc::new(verifier));
     match settings.key()? {
-        Some((chain, key)) => builder.with_client_auth_cert(chain, key).map_err(|error| unusable(&error)),
+        Some((chain, key)) => Ok(builder.with_client_auth_cert(chain, key).map_err(|error| unusable(&error))?),
         None => Ok(builder.with_no_client_auth()),
     }
 }
@@ -313,7 +316,7 @@ fn unusable(error: &rustls::Error) -> String {
     format!("ssl.keystore.location: {error}")
 }
 
-fn system_roots() -> Result<RootCertStore, String> {
+fn system_roots() -> Result<RootCertStore, ConfigError> {
     let path = SYSTEM_ROOTS.iter().map(Path::new).find(|path| path.exists());
     let path =
         path.ok_or("this machine has no list of certificates: name those that you trust with ssl.truststore.location")?;

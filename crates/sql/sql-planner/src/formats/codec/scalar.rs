@@ -10,6 +10,7 @@
 
 use crate::decimal::{DIGITS_MAX, Decimal, Rounding, power_of_ten};
 use crate::encoding::{base64, read_base64};
+use crate::error::FormatError;
 use crate::formats::shape::Shape;
 use crate::json::{self, Times};
 use crate::types::Type;
@@ -53,7 +54,13 @@ pub(super) fn read(kind: SchemaType, json: &Json, of: &Type, to: &mut String) ->
 }
 
 /// Writes a value of the type `of` for a field of the type `field`.
-pub(super) fn write(kind: SchemaType, value: &Value, of: &Type, field: &Type, to: &mut String) -> Result<(), String> {
+pub(super) fn write(
+    kind: SchemaType,
+    value: &Value,
+    of: &Type,
+    field: &Type,
+    to: &mut String,
+) -> Result<(), FormatError> {
     let converted = match (kind, value, field) {
         (_, Value::Null, _) => Some(Json::Null),
         (SchemaType::Avro, Value::Bytes(bytes), Type::Bytes) => Some(letters(bytes).into()),

@@ -10,6 +10,7 @@ use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
 use network::FileRange;
 use network::Outgoing;
+use network::ProtocolError;
 use partition::partition::ReadOutcome;
 use protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,
@@ -28,7 +29,12 @@ const COPY_MAX: usize = 8 * 1024;
 /// The first version that tells a client which broker leads now.
 const LEADER_SINCE: i16 = 16;
 
-pub(super) fn encode(broker: &Arc<Broker>, caller: &Caller, plan: &Plan, attempt: Attempt) -> Result<Outgoing, String> {
+pub(super) fn encode(
+    broker: &Arc<Broker>,
+    caller: &Caller,
+    plan: &Plan,
+    attempt: Attempt,
+) -> Result<Outgoing, ProtocolError> {
     let mut answers: Vec<_> = plan.targets.iter().zip(attempt.outcomes).collect();
     let told = {
         let fetched: Vec<_> = answers.iter().map(|(target, outcome)| (target.key.clone(), fetched(outcome))).collect();
@@ -129,7 +135,7 @@ fn partition_data(
     target: &Target,
     read: ReadOutcome,
     files: &mut Vec<FileRange>,
-) -> Result<PartitionData<'static>, String> {
+) -> Result<PartitionData<'static>, ProtocolError> {
     let records = match read.slice {
         None => match read.fetched {
             Some(records) => {

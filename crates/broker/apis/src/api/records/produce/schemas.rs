@@ -1,8 +1,8 @@
 //! Checks that records name a registered schema, where the topic requires it (`confluent.value.schema.validation` and
 //! `confluent.key.schema.validation`). One bad record rejects its whole batch.
 //!
-//! A producer may use a schema right after registering it elsewhere. So before a batch is rejected, the registry's topic
-//! is read to its end and the batch is checked again.
+//! A producer may use a schema right after registering it elsewhere. So before a batch is rejected, the registry's
+//! topic is read to its end and the batch is checked again.
 
 use super::{Resolved, batches};
 use crate::Broker;

@@ -11,6 +11,7 @@ use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
 use network::FileRange;
 use network::Outgoing;
+use network::ProtocolError;
 use node_context::NodeContext;
 use protocol::messages::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchResponse, ShareFetchableTopicResponse,
@@ -32,7 +33,7 @@ pub(super) fn encode(
     plan: &Plan,
     attempt: Attempt,
     mut told: Told,
-) -> Result<Outgoing, String> {
+) -> Result<Outgoing, ProtocolError> {
     let lock_ms = plan.settings.limits.lock_ms;
     let mut response = ShareFetchResponse { acquisition_lock_timeout_ms: lock_ms, ..ShareFetchResponse::default() };
     let (mut files, mut leaders, mut bytes) = (Vec::new(), BTreeSet::new(), 0);
@@ -100,7 +101,7 @@ fn push(response: &mut ShareFetchResponse<'static>, (topic_id, _): Place, data: 
     }
 }
 
-fn fill(data: &mut PartitionData<'static>, taken: Taken, files: &mut Vec<FileRange>) -> Result<(), String> {
+fn fill(data: &mut PartitionData<'static>, taken: Taken, files: &mut Vec<FileRange>) -> Result<(), ProtocolError> {
     let Taken { source, acquired } = taken;
     data.records = match source {
         Source::Here(slice) if slice.len > COPY_MAX => {
@@ -115,7 +116,7 @@ fn fill(data: &mut PartitionData<'static>, taken: Taken, files: &mut Vec<FileRan
         }
         source @ Source::Here(_) => {
             let mut bytes = vec![0; source.len()];
-            let got = source.read_at(0, &mut bytes).map_err(|refusal| refusal.message)?;
+            let got = source.read_at(0, &mut bytes).map_err(|refusal| refusal.message.into_owned())?;
             bytes.truncate(got);
             Records::Bytes(Cow::Owned(bytes))
         }
