@@ -58,7 +58,7 @@ impl Accounts for Everyone {
         Some(("owner".to_owned(), self.scram(hash, id)?, i64::MAX))
     }
     fn bearer(&self, token: &str) -> Result<BearerToken, auth::AuthError> {
-        Ok(PROVIDER.rules.check(token, &PROVIDER.keys, NOW_MS)?)
+        PROVIDER.rules.check(token, &PROVIDER.keys, NOW_MS)
     }
     fn nonce(&self) -> String {
         "server".to_owned()

@@ -3,8 +3,7 @@
 
 use crate::request::caller::Caller;
 use controller::ControllerRequest;
-use network::ProtocolError;
-use network::Reply;
+use network::{ProtocolError, Reply};
 use node_context::NodeContext;
 use protocol::wire::{Encode, Response};
 use std::sync::Arc;

@@ -7,15 +7,14 @@ pub(crate) mod login;
 mod tokens;
 
 use arc_swap::ArcSwap;
-use auth::AuthError;
 use auth::{
-    Accounts, BearerToken, MappingRules, Mechanism, ScramCredential, ScramHash, Secret, TokenKey, login_module, subject,
+    Accounts, AuthError, BearerToken, MappingRules, Mechanism, ScramCredential, ScramHash, Secret, TokenKey,
+    login_module, subject,
 };
 use config::{Listener, NodeConfig, SecurityProtocol};
 use metadata::MetadataImage;
 use network::{ClientSecurity, Peer, TlsServer, TlsSettings, random_text};
-use node_context::BROKER_CONFIGS;
-use node_context::NodeContext;
+use node_context::{BROKER_CONFIGS, NodeContext};
 use parking_lot::Mutex;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -4,10 +4,8 @@
 
 use crate::ReplicaManager;
 use crate::partition::Partition;
-use log_dirs::LogDirHandle;
-use log_dirs::Wanted;
-use partition_log::{Committed, SyncTicket};
-use partition_log::{DiskError, OffsetCheckpoint, checkpoint_name};
+use log_dirs::{LogDirHandle, Wanted};
+use partition_log::{Committed, DiskError, OffsetCheckpoint, SyncTicket, checkpoint_name};
 use raft_runtime::METADATA_TOPIC;
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -11,10 +11,7 @@ mod placement;
 mod preload;
 mod removal;
 
-use crate::partition::Checkpoints;
-use crate::partition::Home;
-use crate::partition::Partition;
-use crate::partition::log_config;
+use crate::partition::{Checkpoints, Home, Partition, log_config};
 use assignments::Assignments;
 use config::{Durability, NodeConfig, TopicConfig};
 use log_dirs::LogDirHandle;

@@ -1,8 +1,7 @@
 //! Finds the partitions of this node, and reports on its log directories.
 
 use crate::ReplicaManager;
-use crate::partition::Partition;
-use crate::partition::Signal;
+use crate::partition::{Partition, Signal};
 use log_dirs::LogDirHandle;
 use network::Timers;
 use node_context::broker_config;

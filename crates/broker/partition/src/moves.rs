@@ -12,16 +12,11 @@
 //! without one of its name is in a log dir that is missing. It is made anew only to copy another node.
 
 use super::Partitions;
-use super::partition::Checkpoints;
-use super::partition::NotMoved;
-use super::partition::Partition;
-use super::partition::REST_BYTES_MAX;
-use super::partition::append_piece;
+use super::partition::{Checkpoints, NotMoved, Partition, REST_BYTES_MAX, append_piece};
 use crate::ReplicaManager;
 use crate::flush::checkpoint;
 use log_dirs::LogDirHandle;
-use node_context::broker_config;
-use node_context::quota_window;
+use node_context::{broker_config, quota_window};
 use parking_lot::Mutex;
 use partition_log::{Deletion, DiskError, Log, LogError, LogOptions, Owner, checkpoint_name, owner};
 use quota::Rate;

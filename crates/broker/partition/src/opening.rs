@@ -4,18 +4,15 @@
 //! no commit of another topic has to, and the file system never has much to write down at once.
 
 use super::Partitions;
-use super::Settings;
 use super::partition::Partition;
-use super::placement::Away;
-use super::placement::tell_away;
+use super::placement::{Away, tell_away};
 use crate::placement::Missing;
 use log_dirs::{Commit, LogDirHandle};
-use metadata::PartitionRegistration;
 use partition_log::{Log, LogConfig, LogError, LogOptions, SyncTicket};
 use replication::Replica;
 use std::path::PathBuf;
 use std::sync::Arc;
-use types::{Offset, TopicPartition, Uuid};
+use types::{Offset, TopicPartition};
 
 /// Partitions that are opened before the first of them is served: new ones share their syncs. Each costs some hundred
 /// bytes meanwhile, and what the file system writes down for it, which others wait for.

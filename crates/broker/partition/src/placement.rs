@@ -15,9 +15,7 @@
 //! There is one exception, for a disk that was replaced (R47). A replica that nobody counts on any more is made anew,
 //! and copies the records of its leader ([`Partitions::may_copy_anew`]).
 
-use super::Found;
-use super::Left;
-use super::Partitions;
+use super::{Found, Left, Partitions};
 use crate::Settings;
 use controller::VersionedRecord;
 use log_dirs::LogDirHandle;

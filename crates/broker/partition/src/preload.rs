@@ -2,8 +2,7 @@
 //! (`num.recovery.threads.per.data.dir`), those that a crash left before the others. Which of them is opened when
 //! decides nothing.
 
-use super::Found;
-use super::Partitions;
+use super::{Found, Partitions};
 use config::NodeConfig;
 use log_dirs::RecoveryProgress;
 use metadata::MetadataImage;

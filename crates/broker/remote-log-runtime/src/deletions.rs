@@ -2,9 +2,7 @@
 
 use super::Key;
 use super::metadata_topic::leads;
-use super::work::PAUSE_MAX;
-use super::work::Paused;
-use super::work::Work;
+use super::work::{PAUSE_MAX, Paused, Work};
 use crate::error::TieringError;
 use client::{Isolation, read_to_end};
 use config::Origin;

@@ -25,8 +25,7 @@ use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 use tokio::runtime::Handle;
 use tokio::sync::{Semaphore, watch};
-use types::ConfigError;
-use types::{Monotonic, Offset, Uuid};
+use types::{ConfigError, Monotonic, Offset, Uuid};
 
 pub use reads::{TieredRecords, Wanted, begin, pause_after_failure, to_send, wait_max};
 pub use state::StateAfter;

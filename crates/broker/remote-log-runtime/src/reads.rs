@@ -1,15 +1,10 @@
 //! Reads of tiered storage for consumers: batches for a Fetch, and records by time for ListOffsets.
 
-use super::Key;
-use super::RemoteLogManager;
-use network::FileRange;
-use network::Timers;
-use network::{HeldSend, SendFile};
+use super::{Key, RemoteLogManager};
+use network::{FileRange, HeldSend, SendFile, Timers};
 use node_context::broker_config;
 use partition::ReplicaManager;
-use partition::partition::FoundOffset;
-use partition::partition::Isolation;
-use partition::partition::Partition;
+use partition::partition::{FoundOffset, Isolation, Partition};
 use partition_log::TxnEntry;
 use remote_storage::{Copied, Fault, Records};
 use std::io;

@@ -1,7 +1,6 @@
 //! The state of a log at the end of a copy: a replica that has none of the records before goes on from there.
 
-use super::Key;
-use super::RemoteLogManager;
+use super::{Key, RemoteLogManager};
 use bytes::Bytes;
 use remote_log::layout::IndexKind;
 use remote_log::{Lineage, Place, RemoteLog, SegmentState};

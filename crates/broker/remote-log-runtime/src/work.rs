@@ -1,9 +1,7 @@
 //! The leader's work: it copies closed segments, deletes copies that are not needed, and moves log starts up.
 
-use super::Key;
-use super::RemoteLogManager;
-use super::metadata_topic::MetadataTopic;
-use super::metadata_topic::follow;
+use super::metadata_topic::{MetadataTopic, follow};
+use super::{Key, RemoteLogManager};
 use crate::error::TieringError;
 use client::{Client, ClientOptions};
 use network::{ChannelOptions, ClientSecurity, Peers};

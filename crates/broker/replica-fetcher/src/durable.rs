@@ -7,9 +7,7 @@
 use crate::Dependencies;
 use log_dirs::Committer;
 use partition::flush::sync_round;
-use partition::partition::CommitGroup;
-use partition::partition::Partition;
-use partition::partition::Signal;
+use partition::partition::{CommitGroup, Partition, Signal};
 use partition_log::SyncTicket;
 use std::cell::Cell;
 use std::sync::Arc;

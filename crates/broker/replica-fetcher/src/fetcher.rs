@@ -10,16 +10,12 @@
 
 mod truncate;
 
-use super::Key;
-use super::Side;
-use super::durable;
-use super::durable::Commits;
-use super::durable::Syncs;
+use super::durable::{Commits, Syncs};
+use super::{Key, Side, durable};
 use crate::Dependencies;
 use network::{Address, Outbound, PeerError, Peers};
 use parking_lot::Mutex;
-use partition::partition::Copied;
-use partition::partition::Partition;
+use partition::partition::{Copied, Partition};
 use protocol::messages::fetch_request::{FetchPartition, FetchRequest, FetchTopic, ForgottenTopic, ReplicaState};
 use protocol::messages::fetch_response::{FetchResponse, PartitionData};
 use protocol::wire::Records;

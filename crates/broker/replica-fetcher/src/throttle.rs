@@ -6,8 +6,7 @@
 
 use config::NodeConfig;
 use metadata::MetadataImage;
-use node_context::broker_config;
-use node_context::quota_window;
+use node_context::{broker_config, quota_window};
 use parking_lot::Mutex;
 use quota::{Rate, Window};
 use std::time::Duration;

@@ -1,7 +1,6 @@
 //! The SQL server: an engine with its HTTP and Postgres listeners.
 
-use auth::AuthError;
-use auth::{Accounts, BearerToken, ScramCredential, ScramHash, Secret};
+use auth::{Accounts, AuthError, BearerToken, ScramCredential, ScramHash, Secret};
 use authorizer::{Action, Operation, Principal, Resource};
 use cli_common::options::LogOptions;
 use cli_common::output::Failure;
@@ -35,7 +34,10 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
         let accounts = (access.anonymous != AnonymousAccess::Trusted).then_some(node as _);
         services.push(start_postgres(&engine, listener, accounts, access.tls_server()?)?);
     }
-    serve(&services, || Ok(child.node.report_ready()))
+    serve(&services, || {
+        let _: () = child.node.report_ready();
+        Ok(())
+    })
 }
 
 /// Runs beside any Kafka cluster. Kafka's protocol cannot check one user's ACLs on another's connection, so this server

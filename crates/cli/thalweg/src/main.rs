@@ -6,7 +6,6 @@ mod names;
 mod position;
 
 use crate::cmd::args;
-use crate::cmd::args::Args;
 use clap::{CommandFactory, Parser};
 use std::ffi::OsString;
 use std::process::ExitCode;

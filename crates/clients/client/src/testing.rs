@@ -5,8 +5,6 @@ mod transactions;
 
 use crate::{Client, ClientOptions};
 use network::{ConnContext, ConnectionQuotas, Listener, ListenerOptions, Outgoing, Peer, QuotaLimits, Reply, Service};
-use protocol::ApiKey;
-use protocol::frame;
 use protocol::messages::api_versions_response::{ApiVersion, ApiVersionsResponse, FinalizedFeatureKey};
 use protocol::messages::describe_producers_response::{
     DescribeProducersResponse, PartitionResponse, ProducerState, TopicResponse,
@@ -23,6 +21,7 @@ use protocol::messages::metadata_response::{
 use protocol::messages::produce_request::ProduceRequest;
 use protocol::messages::produce_response::{PartitionProduceResponse, ProduceResponse, TopicProduceResponse};
 use protocol::wire::{Decode, Encode, Reader, Records, Writer};
+use protocol::{ApiKey, frame};
 use record::{BatchHeader, Batches};
 use std::cell::RefCell;
 use std::collections::{BTreeMap, VecDeque};

@@ -5,10 +5,9 @@
 
 use crate::datum::Undecodable;
 use crate::operators::suppress;
-use crate::runtime::changelog_form::logged;
 use crate::runtime::changelog_form::{Form, InChangelog};
 use crate::runtime::graph::StoreSpec;
-use crate::runtime::state::{Segments, parts, version, version_of};
+use crate::runtime::state::{version, version_of};
 use crate::store::Rows;
 use crate::window::split;
 use types::Timestamp;

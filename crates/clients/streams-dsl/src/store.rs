@@ -4,8 +4,7 @@
 //! [`StateStore`] as one piece, with the changelog's offset; an abort forgets them. So a store never holds what was not
 //! committed, and may lag behind its changelog.
 
-use crate::row_map::Bytes;
-use crate::row_map::RowMap;
+use crate::row_map::{Bytes, RowMap};
 use std::borrow::Cow;
 use std::collections::BTreeMap;
 use std::ops::Bound;

@@ -1,11 +1,10 @@
 //! A built topology: what its sub-topologies read, write and keep, under the names that Kafka Streams gives them.
 
-use crate::PunctuationType;
-use crate::StreamsBuilder;
 use crate::datum::Undecodable;
 use crate::operators::builder::name_of_pattern;
 use crate::runtime::graph::{Graph, Invalid, Node, Role, Scheduled, StoreKind, StoreSpec, Topic};
 use crate::runtime::source::Extractor;
+use crate::{PunctuationType, StreamsBuilder};
 use regex::Regex;
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;

@@ -4,7 +4,6 @@
 use crate::error::Error;
 use crate::task_id::TaskId;
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt;
 use std::sync::Arc;
 use streams_dsl::{StoreKind, Subtopology, Topology};
 

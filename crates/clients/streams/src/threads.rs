@@ -4,9 +4,7 @@
 //! When one of them cannot go on, all stop: its tasks would fail elsewhere, too.
 
 use crate::error::Error;
-use crate::worker::globals;
-use crate::worker::questions;
-use crate::worker::{Shared, Worker, stopped};
+use crate::worker::{Shared, Worker, globals, questions, stopped};
 use client::Client;
 use std::sync::Arc;
 use std::thread::JoinHandle;

@@ -1,10 +1,6 @@
 //! Configs of a subscription to clients' metrics (KIP-714). One row a config; facts are Kafka 4.4's.
 
-use crate::list::words;
 use crate::row::{Honoured, Kind, Row, Update};
-use crate::rules::client_patterns;
-use crate::rules::{COMPILED_BYTES_MAX, KEYS, PATTERNS_MAX};
-use regex::{Regex, RegexBuilder};
 
 /// Every config of this scope, in order of name.
 #[rustfmt::skip] // one line a config
@@ -16,7 +12,7 @@ pub const ROWS: &[Row] = &[
 
 #[cfg(test)]
 mod tests {
-    use super::client_patterns;
+    use crate::rules::client_patterns;
 
     #[test]
     fn clients_are_chosen_by_whole_values() {

@@ -1,16 +1,13 @@
 //! A node's configuration, typed: what `server.properties` says, checked as a whole.
 
 use crate::list::{has_gap, words};
-use crate::listener_configs::KNOWN_CLASSES;
-use crate::listener_configs::check_protection;
-use crate::listener_configs::{self, ListenerConfigs, lookup_key};
+use crate::listener_configs::{self, ListenerConfigs, check_protection, lookup_key};
 use crate::listeners::{Endpoint, Listener, SecurityProtocol, listeners, protocol_of};
 use crate::properties::Properties;
-use crate::providers;
-use crate::row::{Honoured, Kind, Row};
+use crate::row::{Honoured, Row};
 use crate::tiering::{self, Tiering};
 use crate::values::{Roles, Values};
-use crate::{exposure, group_bounds, node_row, node_rows};
+use crate::{exposure, group_bounds, node_row, node_rows, providers};
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 use types::ConfigError;

@@ -8,9 +8,8 @@ use crate::listener_configs::row_behind_prefix;
 use crate::{Kind, Properties, node_row, words};
 use regex::Regex;
 use std::collections::BTreeMap;
-use std::fmt;
-use std::io;
 use std::path::{Path, PathBuf};
+use std::{fmt, io};
 
 /// The config that lists the providers. Their own configs have it as a prefix.
 const PROVIDERS: &str = "config.providers";

@@ -1,8 +1,7 @@
 //! Rules of single configs that the notation of a row cannot say. Each is Kafka's own validator of that config.
 
 use crate::list::{each_once, words};
-use regex::Regex;
-use regex::RegexBuilder;
+use regex::{Regex, RegexBuilder};
 use types::ConfigError;
 
 /// The assignors of consumer groups by their names, and by those of Kafka's classes.

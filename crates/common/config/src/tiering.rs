@@ -7,8 +7,7 @@ use crate::{Properties, topic_row, words};
 use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
-use types::ConfigError;
-use types::{LeaderEpoch, Uuid};
+use types::{ConfigError, LeaderEpoch, Uuid};
 
 /// The class of Aiven's plug-in, whose configs and objects this node understands.
 const PLUG_IN: &str = "io.aiven.kafka.tieredstorage.RemoteStorageManager";

@@ -3,13 +3,12 @@
 use crate::connections::{Connection, Connections, Limits};
 use crate::stream::Stream;
 use network::TlsServer;
-use std::fmt;
-use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 use tokio::task::spawn_local;
 
 /// The pause after a failed accept(2), for example while the process has no free file descriptor.

@@ -1,15 +1,14 @@
 //! The seam between a connection and the node: the calls of a connection, and their answers.
 
 use std::cell::Cell;
-use std::fmt;
 use std::future::Future;
-use std::io;
 use std::net::SocketAddr;
 use std::os::fd::BorrowedFd;
 use std::pin::Pin;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
+use std::{fmt, io};
 use tokio::task::JoinHandle;
 use tokio::time::Instant;
 

@@ -1,7 +1,7 @@
 //! The table of a node's own metrics.
 
 use crate::exported::EXPORTED;
-use crate::format::{MetricKind, write_head};
+use crate::format::MetricKind;
 use std::fmt::Write;
 
 /// One metric.

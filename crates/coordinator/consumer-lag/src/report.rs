@@ -2,8 +2,7 @@
 
 use crate::count::{Count, Log};
 use crate::history::{GroupHistory, MINUTE_MS, Sample, Series, Sum};
-use crate::trend::Measure;
-use crate::trend::{Course, Trend};
+use crate::trend::{Course, Measure, Trend};
 use serde_json::{Map, Value, json};
 use types::Timestamp;
 

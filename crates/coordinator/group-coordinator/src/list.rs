@@ -2,8 +2,7 @@
 
 use crate::groups::classic::{CONSUMER_PROTOCOL_TYPE, State};
 use crate::groups::offsets::Offsets;
-use crate::groups::{Group, Groups, Reply, RequestContext};
-use crate::groups::{share, streams};
+use crate::groups::{Group, Groups, Reply, RequestContext, share, streams};
 use crate::{ClassicGroup, refuse};
 use coordinator_core::Effects;
 use protocol::extension::GROUP_JOURNAL;

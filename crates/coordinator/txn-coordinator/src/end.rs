@@ -4,8 +4,7 @@
 //! next. Clients that do not know that keep their epoch, unless the coordinator ends the transaction by itself.
 
 use crate::entry::{Entry, Partitions, State};
-use crate::waiting::End;
-use crate::waiting::Request;
+use crate::waiting::{End, Request};
 use crate::{Reply, TransactionalId, Transactions};
 use coordinator_core::{Effects, Now, Outcome, Ticket, Transaction};
 use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal};

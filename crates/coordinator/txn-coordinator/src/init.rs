@@ -1,11 +1,10 @@
 //! InitProducerId: who may write under a transactional id from now on (KIP-98, KIP-360).
 
 use crate::entry::{Entry, State, is_used_up};
-use crate::waiting::Init;
-use crate::waiting::Request;
+use crate::waiting::{Init, Request};
 use crate::{Reply, TransactionalId, Transactions};
 use coordinator_core::{Effects, Now, Ticket, Transaction};
-use types::{ErrorCode, ProducerEpoch, ProducerId, Refusal, Timestamp};
+use types::{ErrorCode, ProducerEpoch, Refusal, Timestamp};
 
 /// How a producer goes on.
 enum Next {

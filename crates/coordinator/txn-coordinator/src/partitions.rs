@@ -1,8 +1,7 @@
 //! AddPartitionsToTxn and AddOffsetsToTxn: the partitions that a transaction writes to.
 
 use crate::entry::{Entry, State};
-use crate::waiting::Add;
-use crate::waiting::Request;
+use crate::waiting::{Add, Request};
 use crate::{Reply, TransactionalId, Transactions};
 use coordinator_core::{Effects, Now, Ticket, Transaction};
 use types::{ErrorCode, Refusal};

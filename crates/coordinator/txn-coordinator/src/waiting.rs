@@ -2,11 +2,8 @@
 //! again after 20 to 100 ms; here they wait for the few ms that it takes.
 
 use crate::{Reply, Timer, TransactionalId, Transactions};
-use coordinator_core::Outcome;
-use coordinator_core::Transaction;
-use coordinator_core::{Effects, Now, Ticket};
-use types::ProducerId;
-use types::{ErrorCode, Monotonic, Refusal};
+use coordinator_core::{Effects, Now, Outcome, Ticket, Transaction};
+use types::{ErrorCode, Monotonic, ProducerId, Refusal};
 
 /// How long a request waits at most: a partition may have no leader for a while.
 const WAIT_MS_MAX: i64 = 1_000;

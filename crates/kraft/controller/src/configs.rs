@@ -16,8 +16,7 @@ use protocol::messages::incremental_alter_configs_request::IncrementalAlterConfi
 use protocol::messages::incremental_alter_configs_response::{self, IncrementalAlterConfigsResponse};
 use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
-use types::ConfigError;
-use types::{ErrorCode, NodeId, Refusal};
+use types::{ConfigError, ErrorCode, NodeId, Refusal};
 
 mod kind {
     pub(super) const TOPIC: i8 = 2;

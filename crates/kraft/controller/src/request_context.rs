@@ -1,10 +1,7 @@
 //! The context of a request to the controller.
 
 use std::net::IpAddr;
-use types::Monotonic;
-use types::Offset;
-use types::Refusal;
-use types::Timestamp;
+use types::{Monotonic, Offset, Refusal, Timestamp};
 
 /// The facts that a decision rests on, beside the request and the metadata.
 #[derive(Clone, Copy)]

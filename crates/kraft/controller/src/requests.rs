@@ -1,8 +1,7 @@
 //! The requests that the controller decides: those of Kafka's own protocol, from a node's broker, from clients and from
 //! other nodes alike.
 
-use crate::request_context::Asked;
-use crate::request_context::Spend;
+use crate::request_context::{Asked, Spend};
 use crate::{Controller, DeadLetterAuthor, Decision};
 use protocol::messages::allocate_producer_ids_request::AllocateProducerIdsRequest;
 use protocol::messages::alter_client_quotas_request::AlterClientQuotasRequest;
@@ -29,8 +28,7 @@ use protocol::messages::unregister_broker_request::UnregisterBrokerRequest;
 use protocol::messages::unregister_controller_request::UnregisterControllerRequest;
 use protocol::messages::update_features_request::UpdateFeaturesRequest;
 use protocol::wire::Request;
-use std::net::IpAddr;
-use types::{Monotonic, Offset, Refusal, Timestamp};
+use types::Refusal;
 
 /// A node has no quota.
 pub const FREE: Spend<'static> = &|_| Ok(());

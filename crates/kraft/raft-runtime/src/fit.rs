@@ -3,8 +3,7 @@
 use crate::load::Loaded;
 use config::NodeConfig;
 use protocol::metadata_record::MetadataRecord;
-use types::ConfigError;
-use types::NodeId;
+use types::{ConfigError, NodeId};
 
 impl Loaded {
     /// Checks that the node can take its place in the quorum with this configuration.

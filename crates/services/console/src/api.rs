@@ -6,8 +6,10 @@
 use crate::query::{Query, body};
 use crate::reply::{Failure, JSON, LINES, Replied, ok};
 use crate::session::{COOKIE, cookie};
-use crate::{Desk, Service};
-use crate::{access, audit, cluster, configs, groups, login, moves, overview, produce, records, search, sql, topics};
+use crate::{
+    Desk, Service, access, audit, cluster, configs, groups, login, moves, overview, produce, records, search, sql,
+    topics,
+};
 use auth::{Credentials, Secret};
 use http_server::{Answer, Request};
 use schema_formats::openapi::{Call, Served, document as describe, served};

@@ -2,12 +2,11 @@
 //!
 //! A part that is not edited keeps its bytes: the original is read again here, and never goes through a browser.
 
-use crate::editing;
 use crate::filter::Headers;
 use crate::letters::{self, Origin};
 use crate::records::{Spot, Stored, read};
 use crate::reply::{self, Failure, Replied, ok};
-use crate::{Desk, Service};
+use crate::{Desk, Service, editing};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use client::ToSend;

@@ -3,8 +3,7 @@
 use crate::filter::Headers;
 use crate::reply::{self, Failure, Replied, ok};
 use crate::shown::{Lens, Part, header, kind};
-use crate::{Desk, PATIENCE, Service};
-use crate::{editing, letters};
+use crate::{Desk, PATIENCE, Service, editing, letters};
 use client::{Consumer, ConsumerOptions, Start};
 use record::RecordView;
 use schema_formats::wire;

@@ -2,8 +2,7 @@
 
 use crate::filter::{Headers, Seen, integer};
 use crate::mask::TopicMasks;
-use crate::reply;
-use crate::{json, letters};
+use crate::{json, letters, reply};
 use base64::Engine;
 use base64::prelude::BASE64_STANDARD;
 use record::RecordView;

@@ -11,8 +11,7 @@ mod scalar;
 mod select;
 mod sets;
 
-use crate::catalog::Catalog;
-use crate::catalog::Scan;
+use crate::catalog::{Catalog, Scan};
 use crate::datum::Datum;
 use crate::types::Kind;
 use limits::Budget;

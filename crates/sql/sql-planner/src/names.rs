@@ -1,7 +1,5 @@
 //! Names of objects and types, as a statement spells them.
 
-use crate::decimal::Decimal;
-
 /// A name and its place in the text.
 #[derive(Clone, Debug)]
 pub(crate) struct Name {

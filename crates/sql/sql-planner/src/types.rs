@@ -5,7 +5,6 @@ use crate::error::{Result, refuse};
 use crate::names::{Name, TypeName};
 use std::collections::BTreeMap;
 use std::fmt;
-use std::fmt::Write;
 use std::sync::Arc;
 
 /// A type.

@@ -2,21 +2,16 @@
 
 use crate::copies::Copies;
 use crate::error::Error;
-use crate::kept::Kept;
-use crate::kept::KeptQuery;
-use crate::permissions::Authorizer;
-use crate::permissions::Permissions;
-use crate::permissions::User;
+use crate::kept::{Kept, KeptQuery};
+use crate::permissions::{Authorizer, Permissions, User};
 use crate::registered::Registered;
 use crate::running::State;
 use parking_lot::Mutex;
 use schema_registry::Cluster;
-use sql_planner::Catalog;
-use sql_planner::Schemas;
+use sql_planner::{Catalog, Schemas};
 use std::collections::BTreeMap;
 use std::sync::Arc;
-use tokio::sync::oneshot;
-use tokio::sync::watch;
+use tokio::sync::{oneshot, watch};
 
 /// A statement that somebody waits for.
 pub(crate) struct Ask {

@@ -8,22 +8,19 @@ mod decide;
 
 use crate::error::Error;
 use crate::kept::{Kept, KeptQuery, Record, TOPIC};
-use crate::permissions::Permissions;
-use crate::shared::Shared;
-use crate::shared::{Ask, Changed};
+use crate::shared::{Ask, Changed, Shared};
 use crate::time::now_millis;
 use client::{
     Admin, Client, Fold, PartitionRecords, Producer, ProducerOptions, StateTopic, ToSend, Transactional, read_state,
 };
 use decide::Decision;
-use sql_planner::Catalog;
 use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow;
 use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
-use tokio::sync::{oneshot, watch};
+use tokio::sync::watch;
 use tokio::time::Instant;
 
 /// A statement is answered within this time, whatever the cluster does.

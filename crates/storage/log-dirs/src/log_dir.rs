@@ -1,9 +1,6 @@
 //! A log dir of the node, with what works on it: its committer, its flusher, its write-ahead file and its room.
 
-use crate::Committer;
-use crate::Deletions;
-use crate::Flusher;
-use crate::Room;
+use crate::{Committer, Deletions, Flusher, Room};
 use parking_lot::Mutex;
 use partition_log::{DiskError, LogDir, LogError, OffsetCheckpoint, Space, WriteAhead, WriteAheadKey, checkpoint_name};
 use std::collections::{BTreeMap, BTreeSet};

@@ -14,7 +14,6 @@ mod key_map;
 mod segment;
 mod transactions;
 
-use crate::segment::Write;
 pub(crate) use segment::SUFFIXES;
 
 use crate::disk::{Disk, DiskFile, OpenMode};

@@ -4,10 +4,7 @@
 use crate::disk::{Disk, DiskFile, OpenMode};
 use crate::error::DiskError;
 use crate::ticket::{FlushTicket, SyncTicket};
-use crate::write_ahead::WRITE_BACK_BYTES;
-use crate::write_ahead::WriteAhead;
-use crate::write_ahead::end_of_slice;
-use crate::write_ahead::write_back;
+use crate::write_ahead::{WriteAhead, end_of_slice};
 use std::path::{Path, PathBuf};
 
 /// Up to this many dirty files are synced one by one, unless the round is small (docs/rfcs/0002-write-ahead.md has

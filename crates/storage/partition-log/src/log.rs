@@ -26,7 +26,7 @@ use crate::disk::Disk;
 use crate::epochs::LeaderEpochs;
 use crate::error::{AppendError, DiskError, LogError};
 use crate::folder::Folder;
-use crate::log_config::{DisabledSafetyChecks, LogConfig};
+use crate::log_config::LogConfig;
 use crate::producers::{ProducerStates, SNAPSHOT};
 use crate::segment::{Segment, Write};
 use crate::write_ahead::WriteAhead;

@@ -1,7 +1,5 @@
 //! The settings of a log.
 
-use crate::segment::Write;
-
 /// The settings of a log, from its topic's configs.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LogConfig {

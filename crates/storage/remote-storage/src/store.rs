@@ -1,10 +1,9 @@
 //! One store: puts a segment's objects there, reads parts of them, and deletes them.
 
-use crate::backends;
 use crate::buffers::Buffers;
 use crate::cipher::{ADDED_BYTES, Cipher, Keys};
-use crate::folder;
 use crate::settings::{Backend, StoreSettings};
+use crate::{backends, folder};
 use bytes::Bytes;
 use futures_util::{StreamExt, TryStreamExt, stream};
 use object_store::path::Path;

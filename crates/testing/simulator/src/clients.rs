@@ -10,7 +10,6 @@ mod producer;
 mod sharer;
 mod teller;
 
-use crate::options::{MOVER, SHARERS};
 pub(crate) use admin::Admin;
 pub(crate) use auditor::{Auditor, committed, committed_fetch};
 pub(crate) use consumer::{Consumer, plain_fetch, read};

@@ -11,8 +11,6 @@ mod shares;
 mod sights;
 mod tiers;
 
-use crate::topics::{LEDGER, tiered_configs};
-
 use crate::application::Application;
 use crate::clients::{
     Admin, Auditor, BOOKKEEPERS, Client, Committer, Consumer, Member, Mover, Producer, Sharer, Teller,
@@ -23,8 +21,7 @@ use crate::link::Link;
 use crate::machine::Machine;
 use crate::machine::peers::{Alone, Between};
 use crate::model::{Key, Model, Seen};
-use crate::options::{MOVER, SHARERS};
-use crate::options::{Options, Subject, generator, numbered};
+use crate::options::{MOVER, Options, SHARERS, Subject, generator, numbered};
 use crate::routes::Routes;
 use crate::trace::Trace;
 use remote_storage::FaultyMemStore;

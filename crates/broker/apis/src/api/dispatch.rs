@@ -3,13 +3,12 @@
 //! An API is served when [`handler`] has a line for it, and exactly then it is advertised. Any other closes its
 //! connection, as in Kafka.
 
-use crate::Broker;
-use crate::api;
 use crate::api::refusals;
 use crate::authentication::login;
 use crate::request::answer::ReplyTo;
 use crate::request::caller::Caller;
 use crate::request::session::Session;
+use crate::{Broker, api};
 use authorizer::{Operation, Resource};
 use network::{ConnContext, Reply};
 use protocol::ApiKey;

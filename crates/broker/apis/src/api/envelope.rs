@@ -3,12 +3,8 @@
 
 use crate::Broker;
 use crate::api::dispatch;
-use crate::request::answer::ReplyTo;
-use crate::request::answer::awaited;
-use crate::request::caller::Caller;
-use crate::request::caller::Identity;
-use crate::request::caller::Principal;
-use crate::request::caller::Proof;
+use crate::request::answer::{ReplyTo, awaited};
+use crate::request::caller::{Caller, Identity, Principal, Proof};
 use network::Reply;
 use protocol::messages::default_principal_data::DefaultPrincipalData;
 use protocol::messages::envelope_request::EnvelopeRequest;

@@ -2,10 +2,8 @@
 
 use crate::Broker;
 use crate::api::dispatch;
-use crate::request::caller::Principal;
-use crate::request::caller::Proof;
-use crate::request::session::LoopShared;
-use crate::request::session::Session;
+use crate::request::caller::{Principal, Proof};
+use crate::request::session::{LoopShared, Session};
 use crate::request::throttle::Charge;
 use network::{ConnContext, Observer, Peer, Reply, SendFile, Service, Warming};
 use protocol::ApiKey;

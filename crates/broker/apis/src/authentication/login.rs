@@ -5,10 +5,7 @@
 
 use crate::Broker;
 use crate::request::answer::ReplyTo;
-use crate::request::caller::Caller;
-use crate::request::caller::Principal;
-use crate::request::caller::Proof;
-use crate::request::login::Login;
+use crate::request::caller::{Caller, Principal, Proof};
 use crate::request::session::Session;
 use auth::{Authenticated, Mechanism, Refused, ServerLogin, Step};
 use network::{ConnContext, Outgoing, Reply};
@@ -19,7 +16,7 @@ use protocol::messages::sasl_handshake_request::SaslHandshakeRequest;
 use protocol::messages::sasl_handshake_response::SaslHandshakeResponse;
 use std::borrow::Cow;
 use std::sync::Arc;
-use types::{ErrorCode, Monotonic};
+use types::ErrorCode;
 
 /// SaslHandshake: the client chooses a mechanism.
 pub(crate) fn handshake(

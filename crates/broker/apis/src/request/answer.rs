@@ -1,11 +1,9 @@
 //! Where an answer goes: which request it answers, and in which version and encoding.
 
 use crate::request::caller::Caller;
-use network::ProtocolError;
-use network::{FilePiece, FileRange, Outgoing, Reply};
-use protocol::ApiKey;
-use protocol::frame;
+use network::{FilePiece, FileRange, Outgoing, ProtocolError, Reply};
 use protocol::wire::{Response, Writer};
+use protocol::{ApiKey, frame};
 
 /// The request that an answer belongs to.
 #[derive(Clone, Copy, Debug)]

@@ -20,8 +20,7 @@ use std::io::Write;
 use std::net::IpAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use types::ConfigError;
-use types::{Clock, Timestamp};
+use types::{Clock, ConfigError, Timestamp};
 
 /// Equal lines within this time are one, ms.
 const REPEATS_MS: i64 = 60_000;

@@ -3,18 +3,15 @@
 //!
 //! The cluster's ACLs come with the metadata. A change of them is answered once this node follows it.
 
-use crate::request::audit::Audit;
-use crate::request::audit::Decision;
-use crate::request::caller::Caller;
-use crate::request::caller::Identity;
+use crate::request::audit::{Audit, Decision};
+use crate::request::caller::{Caller, Identity};
 use arc_swap::ArcSwap;
 use authorizer::{Acl, Action, Authorizer, Operation, Resource, ResourceType, SuperUsers, Verdict};
 use config::NodeConfig;
 use group_coordinator::Sight;
 use metadata::MetadataImage;
 use std::sync::Arc;
-use types::ConfigError;
-use types::{Clock, Refusal, Uuid};
+use types::{Clock, ConfigError, Refusal, Uuid};
 
 /// The topic that stores SQL statements.
 const SQL_TOPIC: &str = "_thalweg_sql";

@@ -7,9 +7,7 @@
 
 use network::Timers;
 use partition::ReplicaManager;
-use partition::partition::CommitGroup;
-use partition::partition::Partition;
-use partition::partition::Signal;
+use partition::partition::{CommitGroup, Partition, Signal};
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use types::{Awaited, ErrorCode, Refusal, TopicPartition};

@@ -2,15 +2,11 @@
 
 use crate::request::answer::ReplyTo;
 use crate::request::authorization::Authorization;
-use crate::request::caller::Caller;
-use crate::request::caller::Identity;
-use crate::request::caller::Principal;
-use crate::request::caller::Proof;
+use crate::request::caller::{Caller, Identity, Principal, Proof};
 use crate::request::login::Login;
 use crate::request::throttle::Throttle;
 use coordinator_runtime::Coordinators;
-use network::ProtocolError;
-use network::Timers;
+use network::{ProtocolError, Timers};
 use partition::partition::Partition;
 use protocol::ApiKey;
 use record::Scratch;
@@ -143,7 +139,7 @@ impl Session {
 
     /// The share groups' members that fetch on this connection.
     pub fn shares(&mut self, coordinators: &Arc<Coordinators>) -> &mut coordinator_runtime::shares::Connection {
-        self.shares.get_or_insert_with(|| Box::new(coordinator_runtime::shares::Connection::new(&coordinators)))
+        self.shares.get_or_insert_with(|| Box::new(coordinator_runtime::shares::Connection::new(coordinators)))
     }
 
     /// Whether the connection came in on a controller's listener.

@@ -5,8 +5,7 @@
 //! holds its event loop, not while it waits. A node without quotas pays one look at a flag.
 
 use crate::Broker;
-use crate::request::caller::Caller;
-use crate::request::caller::Identity;
+use crate::request::caller::{Caller, Identity};
 use config::NodeConfig;
 use metadata::MetadataImage;
 use network::{Mute, Outgoing, Reply};

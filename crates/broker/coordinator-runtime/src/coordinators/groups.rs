@@ -1,8 +1,6 @@
 //! The group coordinator: [`group_coordinator::Groups`] on `__consumer_offsets`.
 
-use super::Coordinator;
-use super::Driver;
-use super::Hosted;
+use super::{Coordinator, Driver, Hosted};
 use crate::error::InternalTopicError;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};

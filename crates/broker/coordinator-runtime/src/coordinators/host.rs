@@ -1,16 +1,10 @@
 //! One shard on its partition: the lock, the requests that wait, and the way of a batch into the log.
 
-use super::Answer;
-use super::Hosted;
-use super::Outbox;
-use super::load;
+use super::{Answer, Hosted, Outbox, load};
 use coordinator_core::{BatchKind, Effects, Machine, Now, Shard, StagedBatch, Ticket};
 use metadata::MetadataImage;
 use parking_lot::Mutex;
-use partition::partition::Observer;
-use partition::partition::Partition;
-use partition::partition::Signal;
-use partition::partition::end_batch;
+use partition::partition::{Observer, Partition, Signal, end_batch};
 use record::{BatchBuilder, BatchOptions, NewRecord};
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

@@ -10,9 +10,7 @@ use coordinator_core::{Outcome, Transaction, TransactionEnd};
 use group_coordinator::Groups;
 use network::{Address, Outbound};
 use parking_lot::Mutex;
-use partition::partition::CommitGroup;
-use partition::partition::Partition;
-use partition::partition::Signal;
+use partition::partition::{CommitGroup, Partition, Signal};
 use protocol::messages::write_txn_markers_request::{
     WritableTxnMarker, WritableTxnMarkerTopic, WriteTxnMarkersRequest,
 };

@@ -1,7 +1,6 @@
 //! The errands that shards have left with their committed decisions, until the coordinators' thread does them.
 
-use super::Driver;
-use super::Hosted;
+use super::{Driver, Hosted};
 use parking_lot::Mutex;
 use std::sync::Arc;
 use types::LeaderEpoch;

@@ -1,8 +1,7 @@
 //! Cuts the logs of the share coordinator, which are not compacted: now and then a shard writes all that it knows anew,
 //! and once that is committed, what stands before it is deleted.
 
-use super::Answer;
-use super::Hosted;
+use super::{Answer, Hosted};
 use crate::Coordinators;
 use parking_lot::Mutex;
 use share_coordinator::ShareStates;

@@ -1,8 +1,6 @@
 //! The share coordinator: [`share_coordinator::ShareStates`] on `__share_group_state`.
 
-use super::Coordinator;
-use super::Driver;
-use super::Hosted;
+use super::{Coordinator, Driver, Hosted};
 use crate::error::InternalTopicError;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};

@@ -1,8 +1,6 @@
 //! The transaction coordinator: [`txn_coordinator::Transactions`] on `__transaction_state`.
 
-use super::Coordinator;
-use super::Driver;
-use super::Hosted;
+use super::{Coordinator, Driver, Hosted};
 use crate::error::InternalTopicError;
 use config::NodeConfig;
 use coordinator_core::{Effects, Now};

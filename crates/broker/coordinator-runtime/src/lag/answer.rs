@@ -1,7 +1,6 @@
 //! Reports for clients: a tagged field of ours in the answers of ListGroups and of the describe requests.
 
-use super::count;
-use super::log;
+use super::{count, log};
 use crate::Coordinators;
 use crate::coordinators::GroupCoordinator;
 use consumer_lag::report::{self, Place};

@@ -1,9 +1,7 @@
 //! Counts the records that groups have left in a partition that this node leads.
 
 use consumer_lag::{Answer, Question, Readable, Walk};
-use partition::partition::Isolation;
-use partition::partition::Partition;
-use partition::partition::ReadRequest;
+use partition::partition::{Isolation, Partition, ReadRequest};
 use std::sync::Arc;
 use types::{LeaderEpoch, Offset, Refusal};
 

@@ -3,9 +3,8 @@
 //! Groups take turns, so that a thousand of them are no load that comes once a minute. A history is written over what
 //! is there already, so a shard's log is read before the first of its groups is sampled.
 
-use super::count;
 use super::count::Place;
-use super::log;
+use super::{count, log};
 use crate::Coordinators;
 use consumer_lag::history::{MINUTE_MS, forget};
 use consumer_lag::{Chunk, Count, GroupHistory, Record};

@@ -7,8 +7,7 @@
 //! Each write is authorized as the user who configured the topic. If this broker leads the partition, it appends
 //! directly: a single node has no credentials to connect to itself.
 
-use super::Held;
-use super::persister;
+use super::{Held, persister};
 use crate::Coordinators;
 use authorizer::{Action, Operation, Principal, Resource};
 use config::NodeConfig;
@@ -17,9 +16,7 @@ use metadata::MetadataImage;
 use network::Outbound;
 use node_context::broker_config;
 use parking_lot::Mutex;
-use partition::partition::Isolation;
-use partition::partition::Partition;
-use partition::partition::ReadRequest;
+use partition::partition::{Isolation, Partition, ReadRequest};
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::ProduceResponse;
 use protocol::wire::{Decode, Reader, Records};

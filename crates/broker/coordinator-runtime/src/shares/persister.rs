@@ -1,9 +1,7 @@
 //! The way to the share coordinator, on this node or another. Group coordinators and leaders of partitions go it.
 
 use crate::Coordinators;
-use crate::coordinators::Answer;
-use crate::coordinators::Hosted;
-use crate::coordinators::ShareCoordinator;
+use crate::coordinators::{Answer, Hosted, ShareCoordinator};
 use network::{Address, Outbound, PeerError};
 use protocol::messages as m;
 use protocol::messages::write_share_group_state_request::WriteShareGroupStateRequest;

@@ -1,11 +1,6 @@
 //! Appending to a partition: the checks of a produced batch, and who asks for its commit.
 
-use super::Event;
-use super::Partition;
-use super::Queued;
-use super::State;
-use super::offline;
-use super::wake;
+use super::{Event, Partition, Queued, State, offline, wake};
 use config::CompressionType;
 use coordinator_core::{Outcome, Transaction, TransactionEnd};
 use partition_log::{AppendError, Appended, Log, NewTransaction, ProducerRefusal};

@@ -1,7 +1,6 @@
 //! Compaction of a partition's log: what may be cleaned, and when the new segments count.
 
-use super::Partition;
-use super::State;
+use super::{Partition, State};
 use partition_log::{CleanedSegment, CleaningPlan, Deletion, Dirt, DiskError, ReadError};
 use std::sync::atomic::Ordering;
 use types::{Offset, Timestamp};

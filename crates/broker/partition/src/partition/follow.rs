@@ -1,10 +1,7 @@
 //! Copying from the leader: what a follower appends, and where it cuts its log.
 
-use super::Partition;
-use super::Queued;
 use super::append::append_refusal;
-use super::offline;
-use super::wake;
+use super::{Partition, Queued, offline, wake};
 use log_dirs::Commit;
 use partition_log::{AppendError, DiskError, Log, LogError};
 use record::{BatchHeader, Batches};

@@ -2,11 +2,7 @@
 //! followers get nothing above the high watermark. The committer's reminder ends a hold at its time. If the committer
 //! is busy with a slow sync, the next fetch of a follower does.
 
-use super::Partition;
-use super::Queued;
-use super::Signal;
-use super::State;
-use super::wake;
+use super::{Partition, Queued, Signal, State, wake};
 use log_dirs::Commit;
 use replication::Gathering;
 use std::sync::Arc;

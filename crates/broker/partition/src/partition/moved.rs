@@ -1,12 +1,9 @@
 //! The move of a partition to another log dir of its node (KIP-113): what is read for the copy, and the moment in which
 //! the copy takes the log's place.
 
-use super::Home;
-use super::Partition;
 use super::append::append_refusal;
-use super::follow::append_batches;
-use super::follow::whole_len;
-use super::offline;
+use super::follow::{append_batches, whole_len};
+use super::{Home, Partition, offline};
 use log_dirs::{Committer, LogDirHandle};
 use partition_log::{AppendError, DiskError, Folder, GivenUp, Log, LogConfig, ProducerStates};
 use record::Batches;

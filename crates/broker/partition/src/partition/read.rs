@@ -1,11 +1,6 @@
 //! Reading: batches by offset, offsets by time, ends of epochs.
 
-use super::Event;
-use super::Isolation;
-use super::Moved;
-use super::Partition;
-use super::State;
-use super::offline;
+use super::{Event, Isolation, Moved, Partition, State, offline};
 use partition_log::{ReadError, Slice, TxnEntry};
 use remote_storage::Records;
 use replication::Follower;
@@ -62,6 +57,7 @@ pub struct ReadOutcome {
 
 impl ReadOutcome {
     /// Bytes of batches.
+    #[expect(clippy::len_without_is_empty, reason = "callers only add the length to a byte budget")]
     pub fn len(&self) -> usize {
         match (&self.slice, &self.fetched) {
             (Some(slice), _) => slice.len,

@@ -1,9 +1,6 @@
 //! Records that a partition gives up: by DeleteRecords and by retention.
 
-use super::Event;
-use super::Partition;
-use super::Signal;
-use super::wake;
+use super::{Event, Partition, Signal, wake};
 use partition_log::{Deletion, OffsetCheckpoint, ReadError};
 use std::sync::Arc;
 use types::{ErrorCode, LeaderEpoch, Monotonic, Offset, Refusal, Timestamp};

@@ -1,30 +1,16 @@
 //! Partitions on a disk in memory, for the tests of this crate and of those above it.
 
-use crate::partition::Home;
-use crate::partition::Partition;
-use crate::partition::log_config;
+use crate::partition::{Home, Partition, log_config};
 use config::TopicConfig;
-use log_dirs::Committer;
-use log_dirs::Room;
-use partition_log::FaultyMemDisk;
-use partition_log::Log;
-use partition_log::LogOptions;
-use partition_log::commit;
-use record::BatchBuilder;
-use record::BatchOptions;
-use record::NewRecord;
-use replication::Decision;
-use replication::Replica;
+use log_dirs::{Committer, Room};
+use partition_log::{FaultyMemDisk, Log, LogOptions, commit};
+use record::{BatchBuilder, BatchOptions, NewRecord};
+use replication::{Decision, Replica};
 use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 use telemetry::ReplicaMetrics;
-use types::LeaderEpoch;
-use types::Monotonic;
-use types::NodeId;
-use types::Offset;
-use types::Timestamp;
-use types::TopicPartition;
+use types::{LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, TopicPartition};
 
 /// A partition of topic `t` that this node leads, on a disk in memory.
 pub fn partition(disk: &FaultyMemDisk, committer: &Arc<Committer>, index: i32) -> Arc<Partition> {

@@ -1,28 +1,19 @@
 mod gather;
 
-use super::CommitGroup;
-use super::Event;
-use super::Home;
-use super::Partition;
-use super::Signal;
 use super::append::Asks;
-use super::log_config;
-use crate::partition::testing::batch;
-use crate::partition::testing::{elect, partition, replace_log, settle};
+use super::{CommitGroup, Event, Partition, Signal, log_config};
+use crate::partition::testing::{batch, elect, partition, replace_log, settle};
 use config::TopicConfig;
-use log_dirs::Room;
 use log_dirs::{Commit, Committer, LAG_MS_MAX};
-use partition_log::{Disk, DiskError, FaultyMemDisk, Log, LogOptions, OffsetCheckpoint, commit};
+use partition_log::{Disk, DiskError, FaultyMemDisk, OffsetCheckpoint, commit};
 use record::{BatchBuilder, BatchOptions, NewRecord, ValidBatch};
-use replication::{Decision, Replica};
 use std::collections::BTreeMap;
 use std::future::Future;
 use std::path::Path;
 use std::sync::Arc;
 use std::task::{Context, Waker};
-use telemetry::ReplicaMetrics;
 use test_util::ManualClock;
-use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Timestamp, TopicPartition};
+use types::{Awaited, ErrorCode, LeaderEpoch, Monotonic, NodeId, Offset, Timestamp};
 
 fn use_page_cache(partition: &Arc<Partition>) {
     let own = BTreeMap::from([("durability".to_owned(), "pagecache".to_owned())]);

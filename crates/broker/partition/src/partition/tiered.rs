@@ -1,9 +1,7 @@
 //! A partition whose older records are in tiered storage: what its leader may copy and delete, and what of the log is
 //! there.
 
-use super::FoundOffset;
-use super::Partition;
-use super::State;
+use super::{FoundOffset, Partition, State};
 use config::Origin;
 use partition_log::{DiskError, LogError, ReadError, SegmentFiles, TxnEntry};
 use remote_log::{Lineage, LocalLog, LocalSegment, Policy, RemoteLog};

@@ -1,10 +1,7 @@
 //! How requests wait at partitions: one that waits for several is woken once, and the commits that it waits for are
 //! asked for at once.
 
-use super::Event;
-use super::Partition;
-use super::Queued;
-use super::wake;
+use super::{Event, Partition, Queued, wake};
 use log_dirs::{Commit, Committer};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};

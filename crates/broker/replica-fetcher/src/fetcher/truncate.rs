@@ -3,13 +3,11 @@
 //!
 //! An error without a refusal means that the leader did not answer. The copier tries again after a pause.
 
-use super::Fetcher;
-use super::PATIENCE;
+use super::{Fetcher, PATIENCE};
 use crate::Key;
 use node_context::broker_config;
 use partition::flush::checkpoint;
-use partition::partition::Copied;
-use partition::partition::Partition;
+use partition::partition::{Copied, Partition};
 use partition_log::checkpoint_name::{CLEANER, HIGH_WATERMARK, LOG_START, RECOVERY_POINT};
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use protocol::messages::offset_for_leader_epoch_request::{

@@ -1,13 +1,10 @@
 //! The log dirs of a starting node: locked, checked against each other, with what was found in them.
 
-use super::StartError;
-use super::without_logs;
+use super::{StartError, without_logs};
 use crate::node::environment::Environment;
 use config::NodeConfig;
 use log_dirs::LogDirHandle;
-use partition::Folders;
-use partition::Found;
-use partition::Left;
+use partition::{Folders, Found, Left};
 use partition_log::{DiskError, LogDir, LogDirState, LogError, OffsetCheckpoint, PartitionDir, WriteAhead};
 use raft_runtime::{METADATA_DIR, METADATA_TOPIC};
 use std::collections::{BTreeMap, BTreeSet};

@@ -6,8 +6,7 @@
 
 use super::errands::Errands;
 use super::interval::Interval;
-use super::lifecycle::Lifecycle;
-use super::lifecycle::Registration;
+use super::lifecycle::{Lifecycle, Registration};
 use super::pending_listeners::PendingListeners;
 use super::watches::Watches;
 use apis::Broker;

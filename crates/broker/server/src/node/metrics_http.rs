@@ -9,8 +9,7 @@
 //!
 //! It has its own thread and starts before the broker, because recovery after a crash can take long.
 
-use super::StartError;
-use super::scrape;
+use super::{StartError, scrape};
 use apis::Broker;
 use http_server::{Answer, Body, Limits, ListenError, Listener, ListenerOptions, Request, Response, Service};
 use log_dirs::RecoveryProgress;

@@ -1,8 +1,7 @@
 //! What a node offers to the services in its child processes: its listeners, its ACLs, its users and its audit log.
 
 use apis::Broker;
-use apis::authentication::dynamic_configs;
-use apis::authentication::scram_credential;
+use apis::authentication::{dynamic_configs, scram_credential};
 use apis::request::audit::Decision;
 use auth::{ScramCredential, ScramHash};
 use authorizer::Action;

@@ -4,16 +4,9 @@
 //! Each method is what one thread of a node does in one turn. Nothing here knows of a simulation, and nothing decides:
 //! the order of the turns is the caller's. Timeouts are tokio's, so futures have to be polled within a runtime.
 
-use super::StartError;
-use super::build::Addresses;
-use super::build::Built;
-use super::build::build;
-use super::close;
-use super::failed;
-use super::fence;
-use super::has_successor;
-use crate::node::background::Background;
-use crate::node::background::remove_due;
+use super::build::{Addresses, Built, build};
+use super::{StartError, close, failed, fence, has_successor};
+use crate::node::background::{Background, remove_due};
 use crate::node::environment::Environment;
 use crate::node::heartbeat::Heartbeat;
 use crate::node::lifecycle::Registration;
@@ -22,19 +15,14 @@ use apis::Broker;
 use apis::api::service::NodeService;
 use apis::request::session::Session;
 use config::NodeConfig;
-use coordinator_runtime::coordinators::GroupCoordinator;
-use coordinator_runtime::coordinators::Hosted;
-use coordinator_runtime::coordinators::TransactionCoordinator;
-use log_dirs::LogDirHandle;
-use log_dirs::RecoveryProgress;
-use log_dirs::Round;
+use coordinator_runtime::coordinators::{GroupCoordinator, Hosted, TransactionCoordinator};
+use log_dirs::{LogDirHandle, RecoveryProgress, Round};
 use metadata::MetadataImage;
 use network::{ClientSoftware, ConnContext, Mute, Peer, Reply, SendFile, Service, Warming};
 use node_context::stage;
-use partition::cleaner;
-use partition::flush;
 use partition::flush::sync_round;
 use partition::partition::PartitionView;
+use partition::{cleaner, flush};
 use partition_log::SyncTicket;
 use remote_log_runtime as tiers;
 use remote_log_runtime::OwnCluster;

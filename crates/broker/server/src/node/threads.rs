@@ -1,14 +1,11 @@
 //! The threads of a node: what each runs, and what ends it. `node.rs` starts and joins them in order.
 
-use super::Node;
-use super::StartError;
-use super::background::Background;
-use super::background::remove_due;
+use super::background::{Background, remove_due};
 use super::heartbeat::Heartbeat;
 use super::lifecycle::Registration;
 use super::on_demand::OnDemand;
 use super::pending_listeners::PendingListeners;
-use super::priority;
+use super::{Node, StartError, priority};
 use apis::Broker;
 use apis::api::service::NodeService;
 use coordinator_runtime::coordinators::Hosted;
@@ -16,9 +13,8 @@ use coordinator_runtime::lag;
 use group_coordinator::Groups;
 use network::{ConnectionLoop, Shutdown, ShutdownTrigger};
 use node_context::stage;
-use partition::cleaner;
-use partition::flush;
 use partition::flush::sync_round;
+use partition::{cleaner, flush};
 use partition_log::SyncTicket;
 use remote_log_runtime as tiers;
 use replica_fetcher::Syncs;

@@ -112,7 +112,10 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
         take(Port::Console)?.map(|listener| services.console(listener)),
     ];
     let running: Vec<Service> = running.into_iter().flatten().collect::<Result<_, _>>()?;
-    serve(&running, || Ok(child.node.report_ready()))
+    serve(&running, || {
+        let _: () = child.node.report_ready();
+        Ok(())
+    })
 }
 
 /// Starts services, each on its own thread.

@@ -5,18 +5,10 @@
 //! has something new. It only says so much: the consumer then fetches as always. A consumer that comes while a question
 //! is on its way is in the next one, and goes on to ask by itself until then.
 
-use crate::client::Client;
-use crate::error::Error;
 use crate::fetch_types::{Isolation, Key};
-use network::ResponseFrame;
 use parking_lot::Mutex;
-use protocol::messages::fetch_request::FetchRequest;
-use protocol::messages::fetch_response::PartitionData;
 use std::collections::BTreeMap;
-use std::sync::Arc;
 use tokio::sync::watch;
-use tokio::time::Duration;
-use types::Uuid;
 
 /// The stages of a wait.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]

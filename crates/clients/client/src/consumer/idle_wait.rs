@@ -2,13 +2,9 @@
 
 use crate::client::Client;
 use crate::client::quiet::{Group, Stage, Waiter};
-use crate::consumer::ConsumerOptions;
-use crate::consumer::fetch;
-use crate::consumer::fetch_request;
-use crate::consumer::fetch_topics;
+use crate::consumer::{ConsumerOptions, fetch, fetch_request, fetch_topics};
 use crate::error::Error;
-use crate::fetch_types::Isolation;
-use crate::fetch_types::Key;
+use crate::fetch_types::{Isolation, Key};
 use network::ResponseFrame;
 use protocol::messages::fetch_request::FetchRequest;
 use protocol::messages::fetch_response::PartitionData;

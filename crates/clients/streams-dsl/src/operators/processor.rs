@@ -4,15 +4,10 @@ use crate::datum::{Datum, Value, by_type};
 use crate::fault::Fault;
 use crate::operators::kstream::KStream;
 use crate::record::{Headers, Record};
-use crate::runtime::context::PunctuationType;
-use crate::runtime::context::STREAM_TIME;
-use crate::runtime::context::{Context, Next, OnRecord, Outcome, Slot};
-use crate::runtime::context::{Punctuation, Schedule};
+use crate::runtime::context::{Context, Next, OnRecord, Outcome, Punctuation, STREAM_TIME, Schedule, Slot};
 use crate::runtime::graph::Traits;
 use crate::runtime::state::{KeyValueState, timed, unreadable};
-use crate::window::millis;
 use std::ops::Bound;
-use std::time::Duration;
 use types::Timestamp;
 
 /// An operator of one's own. Its memory belongs into stores: a struct's fields are lost with the task.

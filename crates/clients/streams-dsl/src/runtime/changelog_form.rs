@@ -1,8 +1,7 @@
 //! How the entries of a store are laid out in its changelog.
 
 use crate::runtime::graph::StoreSpec;
-use crate::runtime::state::Segments;
-use crate::runtime::state::parts;
+use crate::runtime::state::{Segments, parts};
 
 /// How a store's rows follow from its changelog.
 #[derive(Clone, Copy, Debug)]

@@ -7,8 +7,7 @@
 //! record, and how sub-topologies are numbered.
 
 use crate::runtime::changelog_form::Form;
-use crate::runtime::context::Schedule;
-use crate::runtime::context::Slot;
+use crate::runtime::context::{Schedule, Slot};
 use crate::runtime::source::{Extractor, Source};
 use regex::Regex;
 use std::cmp::Reverse;

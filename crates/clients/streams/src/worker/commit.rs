@@ -7,10 +7,9 @@
 use super::{Shared, Worker};
 use crate::dead_letters::{DeadLetter, Fate};
 use crate::error::Error;
-use crate::offset_metadata;
 use crate::options::Guarantee;
 use crate::task_id::TaskId;
-use crate::{time, topics};
+use crate::{offset_metadata, time, topics};
 use client::{Admin, Client, CommittedOffset, Place, Producer, ProducerOptions, ToSend, Transactional};
 use record::Header;
 use std::collections::BTreeMap;

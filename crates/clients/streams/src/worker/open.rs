@@ -3,10 +3,9 @@
 use super::Worker;
 use super::place::Share;
 use crate::active_task::{ActiveTask, Input};
-use crate::assignor;
 use crate::error::Error;
-use crate::offset_metadata;
 use crate::task_id::TaskId;
+use crate::{assignor, offset_metadata};
 use client::{Admin, Assignment, CommittedOffset, Isolation, Place, Start};
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

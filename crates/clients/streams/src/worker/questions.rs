@@ -7,9 +7,7 @@
 use crate::error::Error;
 use crate::topics;
 use crate::worker::Shared;
-use crate::worker::handle::Question;
-use crate::worker::handle::Row;
-use crate::worker::handle::read_of_task;
+use crate::worker::handle::{Question, Row, read_of_task};
 use client::{Client, Consumer, ConsumerOptions, OutOfRange, Producer, ProducerOptions, Start, ToSend};
 use std::collections::BTreeMap;
 use std::convert::Infallible;

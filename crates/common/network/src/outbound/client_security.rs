@@ -18,8 +18,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use tokio::net::TcpStream;
 use tokio::time::{Duration, Instant};
-use types::ConfigError;
-use types::ErrorCode;
+use types::{ConfigError, ErrorCode};
 
 /// A connection is given up when this share of its session is over, so that no request meets its end.
 const SESSION_SHARE: f64 = 0.85;

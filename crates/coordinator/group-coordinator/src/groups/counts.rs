@@ -1,7 +1,6 @@
 //! A shard's groups in numbers, for an operator: how many there are, and what has been done since the last look.
 
-use crate::groups::{Group, Groups};
-use crate::groups::{classic, consumer, share, streams};
+use crate::groups::{Group, Groups, classic, consumer, share, streams};
 use std::collections::BTreeMap;
 
 /// Counts decisions as Kafka's group-coordinator-metrics do. It is beside the state: loading a log counts nothing.

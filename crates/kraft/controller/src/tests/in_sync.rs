@@ -1,8 +1,7 @@
 //! Replicas in sync, elections and reassignments of three brokers.
 
 use super::*;
-use crate::Asked;
-use crate::ControllerRequest;
+use crate::{Asked, ControllerRequest};
 use metadata::{ELIGIBLE_REPLICAS, PartitionRegistration};
 use protocol::messages::alter_partition_reassignments_request::{
     AlterPartitionReassignmentsRequest, ReassignablePartition, ReassignableTopic,

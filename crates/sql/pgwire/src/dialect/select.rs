@@ -3,8 +3,7 @@
 use super::functions::NOT_GROUPED;
 use super::sets::union;
 use super::{Code, Env, Named, Node, Result, Row, RunRows, refuse, unsupported};
-use crate::catalog::Catalog;
-use crate::catalog::Scan;
+use crate::catalog::{Catalog, Scan};
 use crate::datum::{Datum, order};
 use crate::types::Kind;
 use sqlparser::ast::{

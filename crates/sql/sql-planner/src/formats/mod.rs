@@ -10,8 +10,7 @@ mod test_registry;
 #[cfg(test)]
 mod tests;
 
-use crate::error::FormatError;
-use crate::error::{Result, refuse};
+use crate::error::{FormatError, Result, refuse};
 use crate::json::{self, Reader, Times};
 use crate::types::Type;
 use crate::value::Value;

@@ -13,8 +13,7 @@ use schema_formats::rest::encoded;
 use schema_formats::{Import, Schema, SchemaType};
 use serde::Deserialize;
 use serde_json::json;
-use sql_planner::FormatError;
-use sql_planner::WrittenSchema;
+use sql_planner::{FormatError, WrittenSchema};
 use std::error::Error;
 use std::sync::Arc;
 

@@ -5,8 +5,7 @@
 //! segments count or the new one does.
 
 use super::{Log, SWAP};
-use crate::clean::CLEANED;
-use crate::clean::{CleanedSegment, CleaningPlan, LastOf, SUFFIXES, Source};
+use crate::clean::{CLEANED, CleanedSegment, CleaningPlan, LastOf, SUFFIXES, Source};
 use crate::deletion::{Deletion, GivenUp};
 use crate::error::{DiskError, ReadError};
 use crate::index::Index;

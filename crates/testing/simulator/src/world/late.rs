@@ -2,10 +2,9 @@
 
 use super::World;
 use crate::controls::Control;
-use protocol::ApiKey;
-use protocol::frame;
 use protocol::messages::end_txn_request::EndTxnRequest;
 use protocol::wire::{Decode, Reader};
+use protocol::{ApiKey, frame};
 
 impl World {
     /// The next frame of such a connection arrives, or the connection ends.

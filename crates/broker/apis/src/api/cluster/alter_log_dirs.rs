@@ -3,8 +3,7 @@
 
 use crate::request::caller::Caller;
 use network::Reply;
-use partition::ReplicaManager;
-use partition::has_short_name;
+use partition::{ReplicaManager, has_short_name};
 use protocol::messages::alter_replica_log_dirs_request::AlterReplicaLogDirsRequest;
 use protocol::messages::alter_replica_log_dirs_response::{
     AlterReplicaLogDirPartitionResult, AlterReplicaLogDirTopicResult, AlterReplicaLogDirsResponse,

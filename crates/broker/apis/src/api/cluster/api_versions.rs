@@ -3,8 +3,7 @@
 
 use crate::api::configs::describe_configs::resource::CLIENT_METRICS;
 use crate::request::answer::ReplyTo;
-use crate::request::caller::Caller;
-use crate::request::caller::Principal;
+use crate::request::caller::{Caller, Principal};
 use crate::request::session::Session;
 use authorizer::{Operation, Resource};
 use network::{ClientSoftware, ConnContext, Reply};

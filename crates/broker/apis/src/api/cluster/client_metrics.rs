@@ -4,8 +4,7 @@
 
 use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::pushed::PushRefused;
-use crate::request::pushed::Subscription;
+use crate::request::pushed::{PushRefused, Subscription};
 use metadata::MetadataImage;
 use network::{ClientSoftware, Reply};
 use protocol::messages::get_telemetry_subscriptions_request::GetTelemetrySubscriptionsRequest;

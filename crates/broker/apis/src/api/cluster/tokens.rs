@@ -3,8 +3,7 @@
 //! Only who has shown by something of its own who it is may ask: a token makes no others (S36).
 
 use crate::Broker;
-use crate::request::caller::Caller;
-use crate::request::caller::Proof;
+use crate::request::caller::{Caller, Proof};
 use authorizer::{Operation, Principal, Resource, ResourceType};
 use network::Reply;
 use protocol::messages::create_delegation_token_request::CreateDelegationTokenRequest;

@@ -1,10 +1,8 @@
 //! AlterConfigs and IncrementalAlterConfigs (KIP-339): configs of topics and brokers, which the controller decides on,
 //! and levels of the log.
 
-use super::connections;
 use super::describe_configs::resource;
-use super::loggers;
-use super::with_rights;
+use super::{connections, loggers, with_rights};
 use crate::Broker;
 use crate::api::ask_controller_for_rest;
 use crate::request::caller::Caller;

@@ -3,8 +3,7 @@
 
 use super::describe_configs::resource;
 use crate::Broker;
-use crate::authentication::dynamic_configs;
-use crate::authentication::is_of_connections;
+use crate::authentication::{dynamic_configs, is_of_connections};
 use config::{changed_list, words};
 use protocol::messages::incremental_alter_configs_request::AlterConfigsResource;
 use std::collections::BTreeMap;

@@ -1,7 +1,6 @@
 //! DescribeConfigs (KIP-133, KIP-226, KIP-569): effective values with their source, synonyms and documentation.
 
-use super::loggers;
-use super::with_rights;
+use super::{loggers, with_rights};
 use crate::request::caller::Caller;
 use authorizer::Operation;
 use config::{ConfigEntry, ConfigSource, Synonym};

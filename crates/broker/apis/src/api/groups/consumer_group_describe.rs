@@ -1,8 +1,7 @@
 //! ConsumerGroupDescribe (KIP-848, KIP-1099).
 
 use super::consumer_protocol;
-use super::describe::Asked;
-use super::describe::describe;
+use super::describe::{Asked, describe};
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use network::Reply;

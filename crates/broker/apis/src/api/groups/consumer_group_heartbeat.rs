@@ -1,8 +1,6 @@
 //! ConsumerGroupHeartbeat (KIP-848, KIP-1082).
 
-use super::ask_group;
-use super::consumer_protocol;
-use super::mismatch;
+use super::{ask_group, consumer_protocol, mismatch};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;

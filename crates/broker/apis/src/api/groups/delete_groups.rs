@@ -1,7 +1,6 @@
 //! DeleteGroups (KIP-229).
 
-use super::ask_shards;
-use super::split;
+use super::{ask_shards, split};
 use crate::Broker;
 use crate::api::shares::offsets::forget;
 use crate::request::caller::Caller;

@@ -1,13 +1,11 @@
 //! The steps that the descriptions of consumer, streams and share groups have in common: who may see a group, which
 //! shard knows it, and what the caller may do with it.
 
-use super::ask_shards;
-use super::split;
+use super::{ask_shards, split};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Effects;
-use coordinator_runtime::Coordinators;
-use coordinator_runtime::lag;
+use coordinator_runtime::{Coordinators, lag};
 use group_coordinator::{Groups, RequestContext};
 use network::Reply;
 use protocol::extension::GROUP_LAG;

@@ -1,11 +1,9 @@
 //! DescribeGroups (KIP-345, KIP-430, KIP-1043) of classic groups.
 
-use super::ask_shards;
-use super::split;
+use super::{ask_shards, split};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use coordinator_runtime::Coordinators;
-use coordinator_runtime::lag;
+use coordinator_runtime::{Coordinators, lag};
 use network::Reply;
 use protocol::extension::{GROUP_JOURNAL, GROUP_LAG};
 use protocol::messages::describe_groups_request::DescribeGroupsRequest;

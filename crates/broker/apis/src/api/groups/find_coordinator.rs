@@ -3,18 +3,13 @@
 
 use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::liveness::has_others;
-use crate::request::liveness::once_settled;
+use crate::request::liveness::{has_others, once_settled};
 use authorizer::{Operation, Resource};
-use coordinator_runtime::coordinators::GroupCoordinator;
-use coordinator_runtime::coordinators::Hosted;
-use coordinator_runtime::coordinators::ShareCoordinator;
-use coordinator_runtime::coordinators::TransactionCoordinator;
+use coordinator_runtime::coordinators::{GroupCoordinator, Hosted, ShareCoordinator, TransactionCoordinator};
 use group_coordinator::Groups;
 use metadata::MetadataImage;
 use network::Reply;
-use node_context::CREATE_TOPICS_VERSION;
-use node_context::NodeEndpoint;
+use node_context::{CREATE_TOPICS_VERSION, NodeEndpoint};
 use protocol::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig, CreateTopicsRequest};
 use protocol::messages::find_coordinator_request::FindCoordinatorRequest;
 use protocol::messages::find_coordinator_response::{Coordinator, FindCoordinatorResponse};

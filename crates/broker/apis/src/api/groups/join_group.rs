@@ -1,7 +1,6 @@
 //! JoinGroup (KIP-62, KIP-345, KIP-394, KIP-559, KIP-800, KIP-814).
 
-use super::ask_group;
-use super::mismatch;
+use super::{ask_group, mismatch};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;

@@ -1,7 +1,6 @@
 //! LeaveGroup (KIP-345, KIP-800).
 
-use super::ask_group;
-use super::mismatch;
+use super::{ask_group, mismatch};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;

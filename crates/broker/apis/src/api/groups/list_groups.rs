@@ -3,8 +3,7 @@
 use super::settled;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use coordinator_runtime::Coordinators;
-use coordinator_runtime::lag;
+use coordinator_runtime::{Coordinators, lag};
 use group_coordinator::Filter;
 use network::Reply;
 use protocol::extension::GROUP_LAG;

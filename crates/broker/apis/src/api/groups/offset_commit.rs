@@ -1,8 +1,6 @@
 //! OffsetCommit (KIP-211, KIP-320, KIP-345, KIP-848; by topic id since version 10).
 
-use super::ask_group;
-use super::mismatch;
-use super::places;
+use super::{ask_group, mismatch, places};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;

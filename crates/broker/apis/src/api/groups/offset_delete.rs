@@ -1,8 +1,6 @@
 //! OffsetDelete (KIP-496).
 
-use super::ask_group;
-use super::mismatch;
-use super::places;
+use super::{ask_group, mismatch, places};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;

@@ -3,17 +3,13 @@
 //! Consumers ask for stable offsets before they begin to read. Those are told only by a coordinator that has made sure
 //! that it has no successor.
 
-use super::Outcome;
-use super::mismatch;
-use super::settled;
+use super::{Outcome, mismatch, settled};
 use crate::request::caller::Caller;
 use crate::request::leadership;
 use crate::request::leadership::Leadership;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::Answer;
-use coordinator_runtime::coordinators::GroupCoordinator;
-use coordinator_runtime::coordinators::Hosted;
+use coordinator_runtime::coordinators::{Answer, GroupCoordinator, Hosted};
 use group_coordinator::Groups;
 use metadata::MetadataImage;
 use network::Reply;

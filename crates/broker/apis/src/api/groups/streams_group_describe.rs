@@ -1,7 +1,6 @@
 //! StreamsGroupDescribe (KIP-1071, KIP-1331).
 
-use super::describe::Asked;
-use super::describe::describe;
+use super::describe::{Asked, describe};
 use super::streams_protocol;
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;

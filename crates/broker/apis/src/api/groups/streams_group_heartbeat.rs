@@ -1,9 +1,7 @@
 //! StreamsGroupHeartbeat (KIP-1071). The internal topics that an application lacks are made here, in the name of the
 //! member that asks.
 
-use super::mismatch;
-use super::settled;
-use super::streams_protocol;
+use super::{mismatch, settled, streams_protocol};
 use crate::api::topics::create_topics::may_create;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};

@@ -3,9 +3,7 @@
 //! Kafka keeps them only where a plugin does. Here the group's coordinator does, in memory, and asks a member for them
 //! again when it has moved.
 
-use super::ask_group;
-use super::mismatch;
-use super::streams_protocol;
+use super::{ask_group, mismatch, streams_protocol};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;

@@ -1,19 +1,13 @@
 //! TxnOffsetCommit (KIP-98, KIP-447, KIP-890): offsets that count once a transaction is committed.
 
-use super::mismatch;
-use super::offset_commit::known_topics;
-use super::offset_commit::merged;
-use super::offset_commit::with_code;
-use super::settled;
-use crate::api::transactions::membership::Joining;
-use crate::api::transactions::membership::join;
+use super::offset_commit::{known_topics, merged, with_code};
+use super::{mismatch, settled};
+use crate::api::transactions::membership::{Joining, join};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Transaction;
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::GroupCoordinator;
-use coordinator_runtime::coordinators::Hosted;
-use coordinator_runtime::coordinators::is_moving;
+use coordinator_runtime::coordinators::{GroupCoordinator, Hosted, is_moving};
 use group_coordinator::Groups;
 use network::Reply;
 use protocol::messages::offset_commit_request::{
@@ -81,7 +75,7 @@ async fn committed(
     if new.is_some() {
         let partitions = vec![(Groups::TOPIC.into(), index)];
         let joining = Joining { id, producer, partitions, adds };
-        let code = join(&coordinators, &joining).await.first().copied().unwrap_or(ErrorCode::None);
+        let code = join(coordinators, &joining).await.first().copied().unwrap_or(ErrorCode::None);
         if code != ErrorCode::None {
             return Err(Refusal::new(code, "the transaction's coordinator refuses the group's offsets"));
         }

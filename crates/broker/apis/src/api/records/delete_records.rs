@@ -5,11 +5,9 @@ use crate::request::caller::Caller;
 use crate::request::changes;
 use crate::request::commits::Commits;
 use authorizer::{Operation, Resource};
-use network::Reply;
-use network::Timers;
+use network::{Reply, Timers};
 use partition::ReplicaManager;
-use partition::partition::Partition;
-use partition::partition::Signal;
+use partition::partition::{Partition, Signal};
 use protocol::messages::delete_records_request::{DeleteRecordsRequest, DeleteRecordsTopic};
 use protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsResponse, DeleteRecordsTopicResult,

@@ -4,13 +4,8 @@
 use crate::Broker;
 use crate::request::caller::Caller;
 use crate::request::commits::COMMIT_WAIT_MS_MAX;
-use network::Reply;
-use network::Timers;
-use partition::partition::Event;
-use partition::partition::Partition;
-use partition::partition::ReadOutcome;
-use partition::partition::ReadRequest;
-use partition::partition::Signal;
+use network::{Reply, Timers};
+use partition::partition::{Event, Partition, ReadOutcome, ReadRequest, Signal};
 use protocol::messages::fetch_request::FetchRequest;
 use replica_fetcher::Side;
 use replication::SessionTopic;

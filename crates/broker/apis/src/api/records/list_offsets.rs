@@ -7,11 +7,8 @@ use crate::request::commits::Commits;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::lag;
 use network::Reply;
-use node_context::YieldBudget;
-use node_context::broker_config;
-use partition::partition::FoundOffset;
-use partition::partition::Isolation;
-use partition::partition::Partition;
+use node_context::{YieldBudget, broker_config};
+use partition::partition::{FoundOffset, Isolation, Partition};
 use protocol::extension::GROUP_LAG;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest};
 use protocol::messages::list_offsets_response::{

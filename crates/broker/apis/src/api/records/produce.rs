@@ -16,14 +16,10 @@ use crate::Broker;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Transaction;
-use network::Reply;
-use network::Timers;
+use network::{Reply, Timers};
 use node_context::NodeContext;
 use partition::ReplicaManager;
-use partition::partition::CommitGroup;
-use partition::partition::Partition;
-use partition::partition::Signal;
-use partition::partition::Written;
+use partition::partition::{CommitGroup, Partition, Signal, Written};
 use partition_log::NewTransaction;
 use protocol::messages::produce_request::{PartitionProduceData, ProduceRequest, TopicProduceData};
 use protocol::messages::produce_response::{

@@ -1,7 +1,6 @@
 //! ShareAcknowledge: a member says what became of records that it holds.
 
-use super::acknowledged::Speaker;
-use super::acknowledged::Told;
+use super::acknowledged::{Speaker, Told};
 use super::member;
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;

@@ -3,8 +3,7 @@
 use super::check_place;
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::shares::Held;
-use coordinator_runtime::shares::persist;
+use coordinator_runtime::shares::{Held, persist};
 use metadata::MetadataImage;
 use share_coordinator::Key;
 use share_coordinator::partition::Acknowledgement;
@@ -85,7 +84,7 @@ impl Speaker<'_> {
         let held: Arc<Held> = coordinators.shares.known(&key).ok_or_else(not_here)?;
         let limits = coordinators.shares.settings(self.image, self.group).limits;
         let now = coordinators.context.clock.monotonic();
-        let said = held.with(&coordinators, |share| (share.acknowledge(now, &limits, self.member, batches), false))?;
+        let said = held.with(coordinators, |share| (share.acknowledge(now, &limits, self.member, batches), false))?;
         // While the partition is read, nobody holds anything of this leader's.
         let never_delivered = || Refusal::new(ErrorCode::InvalidRecordState, "these records were never delivered");
         let write = said.ok_or_else(never_delivered)??;

@@ -1,8 +1,7 @@
 //! ShareGroupDescribe.
 
 use super::share_protocol;
-use crate::api::groups::describe::Asked;
-use crate::api::groups::describe::describe;
+use crate::api::groups::describe::{Asked, describe};
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
 use network::Reply;

@@ -1,13 +1,10 @@
 //! ShareGroupHeartbeat. Where a group gets partitions that it has never read, the share coordinator is told before any
 //! member gets them.
 
-use super::check_member;
-use super::share_protocol;
+use super::{check_member, share_protocol};
 use crate::Broker;
-use crate::api::groups::ask_group_for_good;
-use crate::api::groups::find_coordinator::Kind;
-use crate::api::groups::find_coordinator::ensure_topic;
-use crate::api::groups::mismatch;
+use crate::api::groups::find_coordinator::{Kind, ensure_topic};
+use crate::api::groups::{ask_group_for_good, mismatch};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::coordinators::GroupCoordinator;

@@ -3,12 +3,10 @@
 
 mod latest;
 
-use super::heartbeat::begin;
-use super::heartbeat::note_states;
+use super::heartbeat::{begin, note_states};
 use super::share_protocol;
 use crate::Broker;
-use crate::api::groups::mismatch;
-use crate::api::groups::settled;
+use crate::api::groups::{mismatch, settled};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::Effects;

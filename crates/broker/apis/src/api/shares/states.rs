@@ -3,9 +3,7 @@
 
 use crate::request::caller::Caller;
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::shares::persister::Ask;
-use coordinator_runtime::shares::persister::ask_here;
-use coordinator_runtime::shares::persister::gone;
+use coordinator_runtime::shares::persister::{Ask, ask_here, gone};
 use network::Reply;
 use protocol::messages as m;
 use protocol::messages::delete_share_group_state_request::DeleteShareGroupStateRequest;
@@ -41,7 +39,7 @@ fn answer<T: 'static, R: Response + 'static>(
     let group: Arc<str> = group.into();
     let ask = |topic: Uuid, (partition, ask): (i32, Ask)| {
         let key = Key { group: Arc::clone(&group), topic, partition };
-        (partition, ask_here(&coordinators, &key, &ask))
+        (partition, ask_here(coordinators, &key, &ask))
     };
     let waiting: Vec<(Uuid, Vec<_>)> = asked
         .into_iter()

@@ -4,8 +4,7 @@ use crate::api::ask_controller_for_rest;
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use network::Reply;
-use node_context::CREATE_TOPICS_VERSION;
-use node_context::NodeContext;
+use node_context::{CREATE_TOPICS_VERSION, NodeContext};
 use protocol::messages::create_topics_request::{CreatableTopic, CreateTopicsRequest};
 use protocol::messages::create_topics_response::CreatableTopicResult;
 use std::borrow::Cow;
@@ -78,21 +77,24 @@ pub(crate) async fn create_missing(context: &Arc<NodeContext>, caller: &Caller, 
     });
     let request = CreateTopicsRequest { topics: topics.collect(), ..CreateTopicsRequest::default() };
     let timeout_ms = request.timeout_ms;
-    let created =
-        match crate::api::forwarding::ask_controller(&context, caller, timeout_ms, CREATE_TOPICS_VERSION, &request)
-            .await
-        {
-            Ok(response) => response
-                .topics
-                .iter()
-                .map(|topic| AutoCreated {
-                    name: topic.name.to_string(),
-                    code: ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError),
-                })
-                .collect::<Vec<_>>(),
-            Err(refusal) => {
-                names.iter().map(|name| AutoCreated { name: (*name).clone(), code: refusal.code }).collect()
-            }
-        };
+    let created = match crate::api::forwarding::ask_controller(
+        context,
+        caller,
+        timeout_ms,
+        CREATE_TOPICS_VERSION,
+        &request,
+    )
+    .await
+    {
+        Ok(response) => response
+            .topics
+            .iter()
+            .map(|topic| AutoCreated {
+                name: topic.name.to_string(),
+                code: ErrorCode::from_code(topic.error_code).unwrap_or(ErrorCode::UnknownServerError),
+            })
+            .collect::<Vec<_>>(),
+        Err(refusal) => names.iter().map(|name| AutoCreated { name: (*name).clone(), code: refusal.code }).collect(),
+    };
     created.into_iter().chain(denied).collect()
 }

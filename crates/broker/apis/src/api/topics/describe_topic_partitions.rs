@@ -2,8 +2,7 @@
 
 use crate::Broker;
 use crate::request::caller::Caller;
-use crate::request::liveness::has_others;
-use crate::request::liveness::once_settled;
+use crate::request::liveness::{has_others, once_settled};
 use authorizer::{Operation, Resource};
 use metadata::{MetadataImage, PartitionRegistration, TopicImage};
 use network::Reply;

@@ -1,17 +1,12 @@
 //! AddPartitionsToTxn and AddOffsetsToTxn (KIP-98): a client names the partitions that its transaction writes to. Since
 //! version 4 it is brokers that ask, for several transactions at once (KIP-890).
 
-use super::FENCED_SINCE;
-use super::ask;
-use super::check_id;
-use super::understood;
+use super::{FENCED_SINCE, ask, check_id, understood};
 use crate::Broker;
-use crate::api::groups::find_coordinator::Kind;
-use crate::api::groups::find_coordinator::ensure_topic;
+use crate::api::groups::find_coordinator::{Kind, ensure_topic};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
-use coordinator_runtime::coordinators::GroupCoordinator;
-use coordinator_runtime::coordinators::Hosted;
+use coordinator_runtime::coordinators::{GroupCoordinator, Hosted};
 use group_coordinator::Groups;
 use network::Reply;
 use protocol::messages::add_offsets_to_txn_request::AddOffsetsToTxnRequest;

@@ -1,8 +1,6 @@
 //! DescribeTransactions and ListTransactions (KIP-664, KIP-994, KIP-1152).
 
-use super::ask;
-use super::check_id;
-use super::mismatch;
+use super::{ask, check_id, mismatch};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_runtime::Coordinators;
@@ -46,7 +44,7 @@ pub(crate) fn handle(
 
 async fn describe(coordinators: &Coordinators, id: &str) -> Result<Entry, Refusal> {
     check_id(id)?;
-    match ask(&coordinators, id, |all, _, ticket, effects| all.describe(ticket, id, effects)).await? {
+    match ask(coordinators, id, |all, _, ticket, effects| all.describe(ticket, id, effects)).await? {
         txn_coordinator::Reply::Described(Some(entry)) => Ok(*entry),
         txn_coordinator::Reply::Described(None) => {
             Err(Refusal::new(ErrorCode::TransactionalIdNotFound, "no producer has used the transactional id"))

@@ -1,10 +1,6 @@
 //! EndTxn (KIP-98, KIP-890): commits or aborts a transaction.
 
-use super::FENCED_SINCE;
-use super::ask_with_spare;
-use super::check_id;
-use super::mismatch;
-use super::understood;
+use super::{FENCED_SINCE, ask_with_spare, check_id, mismatch, understood};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::{Outcome, Transaction};
@@ -50,7 +46,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
 }
 
 async fn ended(coordinators: &Coordinators, end: &End) -> Result<Transaction, Refusal> {
-    let reply = ask_with_spare(&coordinators, &end.id, |transactions, spare, now, ticket, effects| {
+    let reply = ask_with_spare(coordinators, &end.id, |transactions, spare, now, ticket, effects| {
         transactions.end(now, ticket, &End { spare, ..end.clone() }, effects);
     });
     match reply.await? {

@@ -1,10 +1,7 @@
 //! InitProducerId (KIP-98, KIP-360): a producer id for an idempotent producer, or for the next producer with a
 //! transactional id.
 
-use super::ask_with_spare;
-use super::check_id;
-use super::mismatch;
-use super::understood;
+use super::{ask_with_spare, check_id, mismatch, understood};
 use crate::request::caller::Caller;
 use authorizer::{Operation, Resource, ResourceType};
 use coordinator_core::Transaction;
@@ -72,7 +69,7 @@ fn init(id: &str, request: &InitProducerIdRequest<'_>) -> Init {
 }
 
 async fn producer_of(coordinators: &Coordinators, init: &Init) -> Result<Transaction, Refusal> {
-    let reply = ask_with_spare(&coordinators, &init.id, |transactions, spare, now, ticket, effects| {
+    let reply = ask_with_spare(coordinators, &init.id, |transactions, spare, now, ticket, effects| {
         transactions.init(now, ticket, Init { spare, ..init.clone() }, effects);
     });
     match reply.await? {

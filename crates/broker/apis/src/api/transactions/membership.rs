@@ -5,8 +5,7 @@
 use super::ask;
 use coordinator_core::Transaction;
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::TransactionCoordinator;
-use coordinator_runtime::coordinators::is_moving;
+use coordinator_runtime::coordinators::{TransactionCoordinator, is_moving};
 use network::{Address, PeerError};
 use protocol::messages::add_partitions_to_txn_request::{
     AddPartitionsToTxnRequest, AddPartitionsToTxnTopic, AddPartitionsToTxnTransaction,

@@ -4,11 +4,9 @@ use crate::request::caller::Caller;
 use authorizer::{Operation, Resource};
 use coordinator_core::{Outcome, TransactionEnd};
 use coordinator_runtime::Coordinators;
-use coordinator_runtime::coordinators::markers::Marker;
-use coordinator_runtime::coordinators::markers::Writing;
+use coordinator_runtime::coordinators::markers::{Marker, Writing};
 use network::Reply;
-use partition::partition::CommitGroup;
-use partition::partition::Signal;
+use partition::partition::{CommitGroup, Signal};
 use protocol::messages::write_txn_markers_request::{WritableTxnMarker, WriteTxnMarkersRequest};
 use protocol::messages::write_txn_markers_response::{
     WritableTxnMarkerPartitionResult, WritableTxnMarkerResult, WritableTxnMarkerTopicResult, WriteTxnMarkersResponse,
@@ -29,7 +27,7 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
     }
     let markers: Vec<Marker> = request.markers.iter().flat_map(markers_of).collect();
     let signal = Arc::new(Signal::default());
-    let mut writing = Writing::begin(&coordinators, &markers, &signal);
+    let mut writing = Writing::begin(coordinators, &markers, &signal);
     let request = request.clone().into_owned();
     let (coordinators, caller) = (Arc::clone(coordinators), caller.clone());
     Reply::Later(Box::pin(async move {

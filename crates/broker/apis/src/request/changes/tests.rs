@@ -1,5 +1,4 @@
-use super::LINES_MAX;
-use super::sentences;
+use super::{LINES_MAX, sentences};
 use controller::VersionedRecord;
 use metadata::{Changes, MetadataImage};
 use protocol::messages::config_record::ConfigRecord;

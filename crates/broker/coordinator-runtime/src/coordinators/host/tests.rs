@@ -2,18 +2,13 @@
 //! tells the metrics.
 
 use super::Host;
-use crate::coordinators::Answer;
-use crate::coordinators::Driver;
-use crate::coordinators::Outbox;
+use crate::coordinators::{Answer, Driver, Outbox};
 use coordinator_core::{Effects, Now};
 use group_coordinator::{Groups, Reply, RequestContext, Settings};
 use log_dirs::Committer;
 use metadata::MetadataImage;
-use partition::partition::Observer;
-use partition::partition::Partition;
-use partition::partition::testing::partition;
-use partition::partition::testing::replace_log;
-use partition::partition::testing::settle;
+use partition::partition::testing::{partition, replace_log, settle};
+use partition::partition::{Observer, Partition};
 use partition_log::{Disk, FaultyMemDisk};
 use protocol::messages::offset_commit_request::{
     OffsetCommitRequest, OffsetCommitRequestPartition, OffsetCommitRequestTopic,

@@ -1,9 +1,7 @@
 //! A leader that gathers the requests of a producer with several in flight.
 
 use super::*;
-use crate::partition::Isolation;
-use crate::partition::ReadOutcome;
-use crate::partition::ReadRequest;
+use crate::partition::{Isolation, ReadOutcome, ReadRequest};
 use replication::Follower;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use types::{BrokerEpoch, Clock, Refusal};

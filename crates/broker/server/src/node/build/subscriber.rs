@@ -16,8 +16,7 @@ use replica_fetcher::Replicas;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use types::Clock;
-use types::ConfigError;
+use types::{Clock, ConfigError};
 
 /// Opening this many partitions at once takes much memory that a node at rest does not need, so it is given back.
 const MANY_PARTITIONS: usize = 256;

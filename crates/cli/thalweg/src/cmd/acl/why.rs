@@ -1,8 +1,7 @@
 //! `thalweg acl why`: the decision that a broker would make, made here on the same ACLs.
 
-use super::Named;
-use super::needs_some;
 use super::roles::Rights;
+use super::{Named, needs_some};
 use authorizer::{Action, Because, Principal, Resource};
 use cli_common::options::Format;
 use cli_common::output::{self, Failure};

@@ -5,8 +5,7 @@ use super::rebalance::{complete_join, prepare_rebalance, prepare_rebalance_or_co
 use super::refused::{join_error, sync_error};
 use super::{ClassicGroup, State, Step};
 use crate::group_id::GroupId;
-use crate::groups::consumer;
-use crate::groups::{Group, Groups, Reply, RequestContext};
+use crate::groups::{Group, Groups, Reply, RequestContext, consumer};
 use coordinator_core::{Effects, Ticket};
 use protocol::messages::join_group_request::JoinGroupRequest;
 use protocol::messages::join_group_response::{JoinGroupResponse, JoinGroupResponseMember};

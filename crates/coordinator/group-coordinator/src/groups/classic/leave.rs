@@ -2,8 +2,7 @@
 
 use super::rebalance::{after_removal, remove_member};
 use super::{ClassicGroup, Step};
-use crate::groups::consumer;
-use crate::groups::{Group, Groups, Reply, RequestContext};
+use crate::groups::{Group, Groups, Reply, RequestContext, consumer};
 use coordinator_core::Effects;
 use protocol::messages::leave_group_request::{LeaveGroupRequest, MemberIdentity};
 use protocol::messages::leave_group_response::{LeaveGroupResponse, MemberResponse};

@@ -3,8 +3,7 @@
 use super::rebalance::prepare_rebalance;
 use super::refused::sync_error;
 use super::{ClassicGroup, State, Step};
-use crate::groups::consumer;
-use crate::groups::{Groups, Reply, RequestContext};
+use crate::groups::{Groups, Reply, RequestContext, consumer};
 use crate::record::RECORD_BYTES_MAX;
 use crate::refuse;
 use coordinator_core::Effects;

@@ -3,15 +3,12 @@
 //! member's epoch for a generation. A member that has to give partitions up, or may take some, is told by
 //! REBALANCE_IN_PROGRESS to join again.
 
-use super::admit;
 use super::heartbeat::{reconcile, replace, subscribe};
-use super::leave;
-use super::{ConsumerGroup, Member, MemberState, convert, target};
+use super::{ConsumerGroup, Member, MemberState, admit, convert, leave, target};
 use crate::assignor::TopicPartitions;
 use crate::group_id::GroupId;
-use crate::groups::classic;
 use crate::groups::classic::{CONSUMER_PROTOCOL_TYPE, join_error, sync_error};
-use crate::groups::{Group, Groups, Reply, RequestContext};
+use crate::groups::{Group, Groups, Reply, RequestContext, classic};
 use crate::membership::unknown_member;
 use crate::record::RECORD_BYTES_MAX;
 use crate::settings::MigrationPolicy;

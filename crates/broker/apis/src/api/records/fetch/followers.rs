@@ -7,8 +7,7 @@
 //!   Fetch without session and partitions, and gets the answer at once. Else a new leader's first acks=all could wait
 //!   for `replica.fetch.wait.max.ms`. Apache Kafka answers a nudge with nothing, and its followers send none.
 
-use super::plan::Plan;
-use super::plan::Target;
+use super::plan::{Plan, Target};
 use crate::Broker;
 use parking_lot::Mutex;
 use partition::partition::Signal;

@@ -1,16 +1,12 @@
 //! Builds the answer of a Fetch: what the session has to be told, records as file ranges or, when they are few, as
 //! bytes.
 
-use super::Attempt;
-use super::followers;
-use super::plan::Plan;
-use super::plan::Target;
+use super::plan::{Plan, Target};
+use super::{Attempt, followers};
 use crate::Broker;
 use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
-use network::FileRange;
-use network::Outgoing;
-use network::ProtocolError;
+use network::{FileRange, Outgoing, ProtocolError};
 use partition::partition::ReadOutcome;
 use protocol::messages::fetch_response::{
     AbortedTransaction, EpochEndOffset, FetchResponse, FetchableTopicResponse, LeaderIdAndEpoch, NodeEndpoint,

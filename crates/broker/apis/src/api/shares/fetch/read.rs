@@ -1,12 +1,10 @@
 //! Reads the log for a member, and takes what it finds.
 
-use super::Plan;
-use super::Target;
 use super::tiered::Brought;
+use super::{Plan, Target};
 use coordinator_runtime::Coordinators;
 use coordinator_runtime::shares::Held;
-use partition::partition::ReadOutcome;
-use partition::partition::ReadRequest;
+use partition::partition::{ReadOutcome, ReadRequest};
 use partition_log::{Slice, TxnEntry};
 use record::{BATCH_OVERHEAD, BatchHeader, BatchView};
 use remote_storage::Records;
@@ -153,7 +151,7 @@ impl<'a> Taker<'a> {
 
     fn wanted(&self, held: &Held, wish: &Wish) -> Result<Option<(i64, i64)>, Refusal> {
         let limits = &self.plan.settings.limits;
-        let wanted = held.with(&self.coordinators, |share| {
+        let wanted = held.with(self.coordinators, |share| {
             let wanted = match self.plan.settings.keeps_order {
                 true => share.wanted_in_order(limits, wish.records_max),
                 false => share.wanted(limits, wish.records_max),
@@ -206,11 +204,11 @@ impl<'a> Taker<'a> {
             let (now, limits) = (self.coordinators.context.clock.monotonic(), &self.plan.settings.limits);
             let acquired = if self.plan.settings.keeps_order {
                 let keyed = keyed(&source, &found)?;
-                held.with(&self.coordinators, |share| {
+                held.with(self.coordinators, |share| {
                     (share.acquire_in_order(now, limits, wish, &keyed, last.last), false)
                 })?
             } else {
-                held.with(&self.coordinators, |share| (share.acquire(now, limits, wish, from, &log), false))?
+                held.with(self.coordinators, |share| (share.acquire(now, limits, wish, from, &log), false))?
             };
             let acquired = acquired.unwrap_or_default();
             if !acquired.is_empty() {
@@ -228,7 +226,7 @@ impl<'a> Taker<'a> {
     fn follow_log_start(&self, held: &Held, from: i64) -> Result<bool, Refusal> {
         let start = held.partition.earliest(held.epoch)?.offset;
         // `from` can also be past the log's end. Waking the waiters then would make this request spin.
-        held.with(&self.coordinators, |share| (share.begin_at(start), start > from))?;
+        held.with(self.coordinators, |share| (share.begin_at(start), start > from))?;
         Ok(start > from)
     }
 

@@ -1,17 +1,12 @@
 //! Builds the answer of a ShareFetch: records as file ranges or, when they are few, as bytes, and what became of the
 //! acknowledgements.
 
-use super::Plan;
-use super::message;
-use super::read::Attempt;
-use super::read::Source;
-use super::read::Taken;
+use super::read::{Attempt, Source, Taken};
+use super::{Plan, message};
 use crate::api::shares::acknowledged::Told;
 use crate::request::caller::Caller;
 use log_dirs::SegmentFile;
-use network::FileRange;
-use network::Outgoing;
-use network::ProtocolError;
+use network::{FileRange, Outgoing, ProtocolError};
 use node_context::NodeContext;
 use protocol::messages::share_fetch_response::{
     AcquiredRecords, LeaderIdAndEpoch, NodeEndpoint, PartitionData, ShareFetchResponse, ShareFetchableTopicResponse,

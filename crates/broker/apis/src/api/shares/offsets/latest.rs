@@ -2,8 +2,7 @@
 
 use crate::request::commits::Commits;
 use group_coordinator::share::Places;
-use network::PeerError;
-use network::Timers;
+use network::{PeerError, Timers};
 use partition::ReplicaManager;
 use partition::partition::Isolation;
 use protocol::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
