@@ -276,11 +276,11 @@ mod tests {
 
     #[test]
     fn the_sum_only_falls_though_files_move() {
-        let files = [file("crates/new/src/b.rs", BAD), file("fuzz/src/c.rs", BAD)];
+        let files = [file("crates/g/new/src/b.rs", BAD), file("fuzz/src/c.rs", BAD)];
         let text = lower(&files, "crates/g/a 3\n").expect("it falls");
-        assert!(text.ends_with("\ncrates/new 1\nfuzz 1\n"), "{text}");
+        assert!(text.ends_with("\ncrates/g/new 1\nfuzz 1\n"), "{text}");
         assert_eq!(lower(&files, &text).as_ref(), Ok(&text));
-        assert!(lower(&files, "crates/new 1\n").is_err());
+        assert!(lower(&files, "crates/g/new 1\n").is_err());
     }
 
     #[test]
