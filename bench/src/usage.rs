@@ -1,7 +1,7 @@
 //! The resources that a process has used, from the kernel's accounting.
 
 use conformance::fault::{During, Fault};
-use conformance::process::resident_kib;
+use conformance::process::anonymous_kib;
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs::File;
 use std::io::Write;
@@ -28,9 +28,9 @@ pub fn cpu_seconds(pid: u32) -> Result<f64, Fault> {
     Ok(time.tv_sec as f64 + time.tv_nsec as f64 / 1e9)
 }
 
-/// Resident memory in MiB.
+/// Returns the anonymous memory of a process in MiB.
 pub fn memory_mib(pid: u32) -> Result<f64, Fault> {
-    resident_kib(pid).map(|kib| kib as f64 / 1024.0)
+    anonymous_kib(pid).map(|kib| kib as f64 / 1024.0)
 }
 
 /// The seconds so far in which a virtual machine's host has kept a core waiting, as the mean of all cores.

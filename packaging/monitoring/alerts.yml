@@ -67,6 +67,12 @@ groups:
         annotations:
           summary: "Syncing the disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
           description: Every acks=all waits for it. Look for another program that writes to the same disk.
+      - alert: ThalwegServiceRestarting
+        expr: increase(thalweg_service_restarts_total[10m]) > 2
+        labels: {severity: warning}
+        annotations:
+          summary: "The {{ $labels.service }} process of {{ $labels.instance }} keeps restarting"
+          description: The node's /healthz shows why it last exited. The broker is not affected.
       - alert: ThalwegMetricsLeftOut
         expr: thalweg_left_out_series > 0
         for: 10m

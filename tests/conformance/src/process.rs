@@ -336,13 +336,14 @@ fn collect(from: impl Read, output: &(Mutex<Output>, Condvar), log: &Mutex<File>
     output.1.notify_all();
 }
 
-/// Resident memory of a process in KiB.
-pub fn resident_kib(pid: u32) -> Result<u64, Fault> {
+/// Returns the anonymous resident memory of a process in KiB. Pages of its executable, which the kernel can drop, do
+/// not count.
+pub fn anonymous_kib(pid: u32) -> Result<u64, Fault> {
     let path = format!("/proc/{pid}/status");
     let text = std::fs::read_to_string(&path).during(&path)?;
-    let line = text.lines().find_map(|line| line.strip_prefix("VmRSS:"));
+    let line = text.lines().find_map(|line| line.strip_prefix("RssAnon:"));
     let figure = line.and_then(|line| line.split_whitespace().next()).and_then(|figure| figure.parse().ok());
-    figure.ok_or_else(|| Fault::Failed(format!("{path} has no VmRSS")))
+    figure.ok_or_else(|| Fault::Failed(format!("{path} has no RssAnon")))
 }
 
 /// User and system time that a process has used, to a hundredth of a second.

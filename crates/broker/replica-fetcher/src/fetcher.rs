@@ -6,7 +6,7 @@
 //! its log dir would grow for as long as the network is faster than the disk.
 //!
 //! A fetch may wait at the leader for `replica.fetch.wait.max.ms`. When there is another partition to copy meanwhile,
-//! the copier ends that wait with a nudge (`crates/broker/server/src/api/records/fetch/followers.rs`).
+//! the copier ends that wait with a nudge (`crates/broker/apis/src/api/records/fetch/followers.rs`).
 
 mod truncate;
 

@@ -32,7 +32,7 @@ pub use throttle::{Side, Throttle};
 /// A partition by its topic's id and its index.
 type Key = (Uuid, i32);
 
-/// What the tasks of the replication thread share.
+/// The subsystems that the tasks of the replication thread share.
 struct Dependencies {
     context: Arc<NodeContext>,
     manager: Arc<ReplicaManager>,

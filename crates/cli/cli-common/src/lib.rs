@@ -1,4 +1,4 @@
-//! What the `thalweg` and `thalweg-sql` executables share.
+//! Code that the `thalweg` and `thalweg-sql` executables share.
 //!
 //! Data goes to standard output, and everything else to standard error. A failure is one sentence and a non-zero exit.
 

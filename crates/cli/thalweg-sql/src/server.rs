@@ -41,7 +41,7 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
 }
 
 /// Runs beside any Kafka cluster. Kafka's protocol cannot check one user's ACLs on another's connection, so this server
-/// has no logins: whoever reaches its ports acts as its Kafka user.
+/// has no logins: every client of its ports acts as its Kafka user.
 pub(crate) fn run_standalone(args: &ServerArgs) -> Result<(), Failure> {
     args.log.init(LogLevels::default());
     make_private_files();

@@ -6,7 +6,7 @@
 pub struct Rejected {
     /// The HTTP status: 400, 408, 413, 429 or 503.
     pub status: u16,
-    /// What the limit is, and what the client can do.
+    /// The limit, and what the client can do about it.
     pub message: String,
 }
 

@@ -16,12 +16,12 @@ pub struct Endpoint {
     pub properties: BTreeMap<String, String>,
 }
 
-/// What a request without credentials may do.
+/// The permissions of a request without credentials.
 #[derive(Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AnonymousAccess {
     /// Nothing.
     Rejected,
-    /// What an unauthenticated client of the plaintext listener at this address may do.
+    /// The permissions of an unauthenticated client of the plaintext listener at this address.
     Listener(String),
     /// Everything that the service itself may do.
     #[default]

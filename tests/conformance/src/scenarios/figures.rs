@@ -2,7 +2,7 @@
 
 use conformance::fault::Fault;
 use conformance::node::Kind;
-use conformance::process::resident_kib;
+use conformance::process::anonymous_kib;
 use conformance::rig::Scene;
 
 const STARTS: usize = 5;
@@ -21,18 +21,18 @@ pub(super) fn start_and_memory(scene: &Scene<'_>) -> Result<(), Fault> {
         node.stop()?;
     }
     let node = plan.start(scene)?;
-    let idle = resident_kib(node.running.pid())?;
+    let idle = anonymous_kib(node.running.pid())?;
     scene.figure(&format!(
-        "start to first reply {firsts:?} ms (the first formats), idle {:.1} MiB resident",
+        "start to first reply {firsts:?} ms (the first formats), idle {:.1} MiB anonymous",
         idle as f64 / 1024.0
     ));
     let count = PARTITIONS.to_string();
     let create = ["--bootstrap-server", &node.address, "--create", "--topic", "wide", "--partitions", &count];
     scene.java(|java| java.tool("TopicCommand", &create))?;
-    let created = resident_kib(node.running.pid())?;
+    let created = anonymous_kib(node.running.pid())?;
     node.stop()?;
     let node = plan.start(scene)?;
-    let reopened = resident_kib(node.running.pid())?;
+    let reopened = anonymous_kib(node.running.pid())?;
     let each = |now: u64| now.saturating_sub(idle) as f64 / PARTITIONS as f64;
     let reply = node.first_reply.as_millis();
     scene.figure(&format!(

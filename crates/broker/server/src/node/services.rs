@@ -1,4 +1,4 @@
-//! What a node offers to the services in its child processes: its listeners, its ACLs, its users and its audit log.
+//! The parts of a node that its service processes use: its listeners, its ACLs, its users and its audit log.
 
 use apis::Broker;
 use apis::authentication::{dynamic_configs, scram_credential};

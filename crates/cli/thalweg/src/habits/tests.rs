@@ -169,7 +169,10 @@ fn no_command_is_longer_than_kafkas() {
 fn each_command_has_examples_that_are_commands() {
     fn look(command: &clap::Command, path: &str) {
         if command.has_subcommands() {
-            return command.get_subcommands().filter(|sub| !sub.is_hide_set()).for_each(|sub| look(sub, &format!("{path} {}", sub.get_name())));
+            return command
+                .get_subcommands()
+                .filter(|sub| !sub.is_hide_set())
+                .for_each(|sub| look(sub, &format!("{path} {}", sub.get_name())));
         }
         let help = command.get_after_help().map(ToString::to_string).unwrap_or_default();
         let examples: Vec<&str> = help.lines().filter_map(|line| line.strip_prefix("  ")).collect();

@@ -66,9 +66,12 @@ impl Server {
     }
 
     async fn wait_for_memory(&self, is_reached: impl Fn(usize) -> bool) {
-        while !is_reached(self.memory.used_bytes()) {
-            tokio::time::sleep(Duration::from_millis(1)).await;
-        }
+        let reached = async {
+            while !is_reached(self.memory.used_bytes()) {
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::time::timeout(Duration::from_secs(600), reached).await.expect("the memory in use changes");
     }
 }
 
@@ -85,7 +88,10 @@ async fn is_closed(stream: &mut TcpStream) -> bool {
 /// Moves the clock past `timeout` and the next check of deadlines.
 async fn let_pass(timeout: Duration) {
     tokio::time::pause();
-    tokio::time::sleep(timeout + Duration::from_secs(3)).await;
+    for _ in 0..timeout.as_secs() + 3 {
+        tokio::time::advance(Duration::from_secs(1)).await;
+        tokio::task::yield_now().await;
+    }
     tokio::time::resume();
 }
 
@@ -177,8 +183,10 @@ async fn an_unread_response_is_charged_until_it_times_out() {
         let mut unread = server.send(1, "/large?alice", 0, b"").await;
         assert_eq!(status(&mut unread).await, 200);
         assert_eq!((server.status(1, "/?alice", b"").await, server.status(1, "/?bob", b"").await), (429, 200));
-        // The first write after the kernel's buffers have grown may succeed, which restarts the timeout.
-        let_pass(WRITE_TIMEOUT + Duration::from_secs(10)).await;
+        // A write that succeeds because the kernel's buffers have grown restarts the timeout.
+        for _ in 0..3 {
+            let_pass(WRITE_TIMEOUT).await;
+        }
         assert_eq!(server.memory.used_bytes(), 0);
     })
     .await;
