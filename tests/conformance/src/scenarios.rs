@@ -169,6 +169,7 @@ pub(crate) const ALL: &[(&str, Scenario)] = &[
     ("http_has_the_users_of_the_cluster", http::has_the_clusters_users),
     ("services_restart_after_kill_9_and_end_with_their_node", supervision::restart_and_end),
     ("services_over_their_memory_limit_are_restarted", supervision::memory_limit),
+    ("services_free_the_postgres_sessions_of_dead_clients", supervision::postgres_sessions),
     ("services_with_a_wrong_setting_stop_the_start", supervision::wrong_settings),
     ("services_authorize_the_callers_host", permissions::of_hosts),
     ("services_authorize_aliases_and_references_of_schemas", permissions::of_schemas),

@@ -1,6 +1,5 @@
 //! The body of an answer: all of it at once, or piece by piece.
 
-use crate::connections::Busy;
 use bytes::Bytes;
 use hyper::body::{Frame, SizeHint};
 use std::convert::Infallible;
@@ -9,7 +8,7 @@ use std::task::{Context, Poll};
 use tokio::sync::mpsc;
 
 /// Pieces that wait for a slow reader.
-const PIECES_MAX: usize = 16;
+pub(crate) const PIECES_MAX: usize = 4;
 
 /// A body that is sent.
 pub enum Body {
@@ -40,35 +39,6 @@ impl Body {
 impl From<String> for Body {
     fn from(text: String) -> Body {
         Body::Whole(Bytes::from(text))
-    }
-}
-
-/// A body that is being sent. It keeps its connection busy.
-pub(crate) struct Sent {
-    body: Body,
-    _busy: Option<Busy>,
-}
-
-impl Sent {
-    pub(crate) fn new(body: Body, busy: Option<Busy>) -> Sent {
-        Sent { body, _busy: busy }
-    }
-}
-
-impl hyper::body::Body for Sent {
-    type Data = Bytes;
-    type Error = Infallible;
-
-    fn poll_frame(self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Infallible>>> {
-        Pin::new(&mut self.get_mut().body).poll_frame(context)
-    }
-
-    fn is_end_stream(&self) -> bool {
-        self.body.is_end_stream()
-    }
-
-    fn size_hint(&self) -> SizeHint {
-        self.body.size_hint()
     }
 }
 

@@ -95,13 +95,18 @@ impl Connection {
         self.0.address
     }
 
+    /// Returns the address that limits apply to.
+    pub(crate) fn group(&self) -> IpAddr {
+        group_of(self.0.address)
+    }
+
     /// Marks the connection as busy, for one request or for one session.
     ///
     /// # Errors
     /// Returns 429 if the client's address has too many busy connections, and 503 if the listener has.
     pub fn start_work(&self) -> Result<Busy, Rejected> {
         if let Some(listener) = self.0.listener.upgrade() {
-            listener.check_busy_limits(self.0.address)?;
+            listener.check_busy_limits(self.group())?;
         }
         self.0.requests.set(self.0.requests.get() + 1);
         Ok(Busy(self.clone()))
@@ -135,6 +140,14 @@ impl Connection {
     }
 }
 
+/// Returns the /64 network of an IPv6 address, because one host usually has all of it, and any other address unchanged.
+pub(crate) fn group_of(address: IpAddr) -> IpAddr {
+    match address {
+        IpAddr::V6(address) if !address.is_loopback() => IpAddr::V6((address.to_bits() >> 64 << 64).into()),
+        address => address,
+    }
+}
+
 impl Connections {
     pub(crate) fn new(limits: Limits) -> Rc<Connections> {
         Rc::new(Connections { limits, open: RefCell::default() })
@@ -143,7 +156,7 @@ impl Connections {
     /// Makes room for a connection from `address`. Returns false if all connections that it could replace are busy.
     pub(crate) fn make_room(&self, address: IpAddr) -> bool {
         self.open.borrow_mut().retain(|(task, _)| !task.is_finished());
-        if self.count(|other| other.address() == address) >= self.limits.connections_per_address + SPARE_CONNECTIONS {
+        if self.count(|other| other.group() == address) >= self.limits.connections_per_address + SPARE_CONNECTIONS {
             return self.evict(Some(address));
         }
         let is_full = self.open.borrow().len() >= self.limits.connections + SPARE_CONNECTIONS;
@@ -161,10 +174,10 @@ impl Connections {
         let idle = || open.iter().enumerate().filter(|(_, (_, connection))| !connection.is_busy());
         let address = address.or_else(|| {
             let mut counts: HashMap<IpAddr, usize> = HashMap::new();
-            idle().for_each(|(_, (_, connection))| *counts.entry(connection.address()).or_default() += 1);
+            idle().for_each(|(_, (_, connection))| *counts.entry(connection.group()).or_default() += 1);
             counts.into_iter().max_by_key(|(_, count)| *count).map(|(address, _)| address)
         });
-        let oldest = idle().find(|(_, (_, connection))| Some(connection.address()) == address).map(|(index, _)| index);
+        let oldest = idle().find(|(_, (_, connection))| Some(connection.group()) == address).map(|(index, _)| index);
         oldest.map(|index| open.remove(index).0.abort()).is_some()
     }
 
@@ -177,7 +190,7 @@ impl Connections {
         if self.open.borrow().len() <= connections.min(connections_per_address) {
             return Ok(());
         }
-        if self.count(|other| other.is_busy() && other.address() == address) >= connections_per_address {
+        if self.count(|other| other.is_busy() && other.group() == address) >= connections_per_address {
             let message = format!("{address} already uses {connections_per_address} connections; close some and retry");
             return Err(Rejected::new(429, message));
         }

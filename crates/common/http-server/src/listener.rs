@@ -1,8 +1,9 @@
 //! The listening socket of a service.
 
-use crate::connections::{Connection, Connections, Limits};
+use crate::connections::{Connection, Connections, Limits, group_of};
 use crate::stream::Stream;
 use network::TlsServer;
+use socket2::{SockRef, TcpKeepalive};
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener, ToSocketAddrs};
 use std::os::fd::{AsFd, BorrowedFd};
 use std::rc::Rc;
@@ -13,6 +14,9 @@ use tokio::task::spawn_local;
 
 /// The pause after a failed accept(2), for example while the process has no free file descriptor.
 const ACCEPT_BACKOFF: Duration = Duration::from_millis(100);
+
+/// The idle time before TCP keepalive probes, which end the sessions and streams of hosts that have vanished.
+const KEEPALIVE: Duration = Duration::from_secs(60);
 
 /// The security settings and limits of a listener.
 #[derive(Clone, Debug, Default)]
@@ -146,8 +150,7 @@ impl Listener {
                     continue;
                 }
             };
-            // Without TCP_NODELAY, each chunk of a response would wait for the acknowledgement of the previous one.
-            if socket.set_nodelay(true).is_err() || !connections.make_room(client) {
+            if configure(&socket).is_err() || !connections.make_room(group_of(client)) {
                 continue;
             }
             let connection = Connection::new(client, Rc::downgrade(&connections));
@@ -162,6 +165,12 @@ impl Listener {
             tokio::task::yield_now().await;
         }
     }
+}
+
+fn configure(socket: &tokio::net::TcpStream) -> io::Result<()> {
+    // Without TCP_NODELAY, each chunk of a response would wait for the acknowledgement of the previous one.
+    socket.set_nodelay(true)?;
+    SockRef::from(socket).set_tcp_keepalive(&TcpKeepalive::new().with_time(KEEPALIVE).with_interval(KEEPALIVE / 6))
 }
 
 impl AsFd for Listener {

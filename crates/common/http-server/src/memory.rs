@@ -1,6 +1,7 @@
 //! The memory budget for request and response bodies, shared by all listeners of a process.
 //!
-//! One client can use at most a quarter of the budget, so that it cannot starve the others.
+//! One client can use at most a quarter of the budget, so that it cannot starve the others. Requests before login are
+//! not charged: their size and their number are bounded, and they must not use up the memory of real users.
 
 use crate::rejected::Rejected;
 use parking_lot::Mutex;
@@ -73,11 +74,16 @@ impl Reservation {
         Reservation { budget, owner, bytes: 0 }
     }
 
-    /// Reserves memory for part of a request body, and for the JSON tree that a handler may parse it into.
-    pub(crate) fn grow_for(&mut self, chunk: &[u8]) -> Result<(), Rejected> {
-        let (bytes, share) = (parsed_size(chunk), self.budget.total_bytes / 4);
+    /// Returns an empty reservation of the same owner.
+    pub(crate) fn sibling(&self) -> Reservation {
+        Reservation::new(Arc::clone(&self.budget), self.owner.clone())
+    }
+
+    /// Reserves `bytes` more.
+    pub(crate) fn grow(&mut self, bytes: usize) -> Result<(), Rejected> {
+        let share = self.budget.total_bytes / 4;
         if self.bytes + bytes > share {
-            let message = format!("the request needs more than {} MiB to parse; send fewer values", share >> 20);
+            let message = format!("the request needs more than {} MiB of memory; send fewer values", share >> 20);
             return Err(Rejected::new(413, message));
         }
         let mut usage = self.budget.usage.lock();
@@ -87,10 +93,9 @@ impl Reservation {
         Ok(())
     }
 
-    /// Fails if the owner's unread responses have used up its share.
-    pub(crate) fn check_share(&self) -> Result<(), Rejected> {
-        let usage = self.budget.usage.lock();
-        if usage.by_owner.contains_key(&self.owner) { self.budget.check(&usage, &self.owner, 0) } else { Ok(()) }
+    /// Grows the reservation to at least `bytes`.
+    pub(crate) fn grow_to(&mut self, bytes: usize) -> Result<(), Rejected> {
+        if bytes > self.bytes { self.grow(bytes - self.bytes) } else { Ok(()) }
     }
 
     /// Sets the reservation to `bytes`, even beyond the budget: the memory is already in use.

@@ -22,6 +22,9 @@ use tokio::time::Instant;
 const ANONYMOUS_BODY_BYTES_MAX: usize = 16 << 10;
 /// The maximum body size after that.
 const BODY_BYTES_MAX: usize = 16 << 20;
+/// The memory that every authenticated request is charged for its headers and its handler. This also limits the
+/// concurrent requests of one user, including those whose client has disconnected.
+pub(crate) const REQUEST_BYTES: usize = 256 << 10;
 /// How far a body may fall below [`BODY_BYTES_PER_SECOND_MIN`].
 pub(crate) const BODY_TIMEOUT: Duration = Duration::from_secs(10);
 const BODY_BYTES_PER_SECOND_MIN: u32 = 4096;
@@ -45,7 +48,7 @@ pub struct Request {
     connection: Connection,
     is_authenticated: bool,
     budget: Arc<MemoryBudget>,
-    /// The memory of the body. The server uses it for the response afterward.
+    /// The memory of this request. The server charges the response to the same client.
     pub(crate) memory: Rc<RefCell<Reservation>>,
 }
 
@@ -57,7 +60,7 @@ impl Request {
         is_secure: bool,
     ) -> Request {
         let (head, body) = request.into_parts();
-        let from = connection.address();
+        let (from, connection_group) = (connection.address(), connection.group());
         Request {
             method: head.method.as_str().to_owned(),
             path: head.uri.path().to_owned(),
@@ -68,7 +71,7 @@ impl Request {
             body,
             connection,
             is_authenticated: false,
-            memory: Rc::new(RefCell::new(Reservation::new(Arc::clone(&budget), Owner::Address(from)))),
+            memory: Rc::new(RefCell::new(Reservation::new(Arc::clone(&budget), Owner::Address(connection_group)))),
             budget,
         }
     }
@@ -138,13 +141,13 @@ impl Request {
     /// or to the client's address if it needs no login.
     ///
     /// # Errors
-    /// Returns 429 if the client has not read its earlier responses.
+    /// Returns 429 if the client's other requests and unread responses use up its share of the memory budget.
     pub fn set_authenticated(&mut self, user: Option<Arc<str>>) -> Result<(), Rejected> {
         self.is_authenticated = true;
         if let Some(user) = user {
             *self.memory.borrow_mut() = Reservation::new(Arc::clone(&self.budget), Owner::User(user));
         }
-        self.memory.borrow().check_share()
+        self.memory.borrow_mut().grow(REQUEST_BYTES)
     }
 
     /// Reads the whole body.
@@ -190,7 +193,7 @@ impl Request {
 
     /// Returns the memory of all chunks so far to the budget, except for the bytes that are still `buffered`.
     pub fn release_chunks(&mut self, buffered: &[u8]) {
-        self.memory.borrow_mut().set(parsed_size(buffered));
+        self.memory.borrow_mut().set(REQUEST_BYTES + parsed_size(buffered));
     }
 
     async fn read_chunk(&mut self, deadline: Instant) -> Result<Option<Bytes>, Rejected> {
@@ -200,7 +203,8 @@ impl Request {
             let frame = frame.map_err(|error| Rejected::new(400, format!("failed to read the body: {error}")))?;
             match frame.map(hyper::body::Frame::into_data) {
                 None => return Ok(None),
-                Some(Ok(chunk)) => return self.memory.borrow_mut().grow_for(&chunk).map(|()| Some(chunk)),
+                Some(Ok(chunk)) if !self.is_authenticated => return Ok(Some(chunk)),
+                Some(Ok(chunk)) => return self.memory.borrow_mut().grow(parsed_size(&chunk)).map(|()| Some(chunk)),
                 Some(Err(_trailers)) => {}
             }
         }

@@ -1,22 +1,25 @@
 //! Serves HTTP/1.1 on the connections of a listener.
 
-use crate::body::{Body, Sent};
-use crate::connections::{Connection, Limits};
+use crate::body::{Body, PIECES_MAX};
+use crate::connections::{Busy, Connection, Limits};
 use crate::listener::Listener;
 use crate::memory::{MemoryBudget, Reservation};
+use crate::rejected::Rejected;
 use crate::request::Request;
 use crate::response::{Answer, Response};
 use crate::stream::Stream;
 use bytes::Bytes;
-use hyper::body::Incoming;
+use hyper::body::{Frame, Incoming, SizeHint};
 use hyper::header::ORIGIN;
 use hyper::service::service_fn;
 use hyper_util::rt::TokioIo;
 use std::convert::Infallible;
 use std::io;
 use std::net::Ipv4Addr;
+use std::pin::Pin;
 use std::rc::{Rc, Weak};
 use std::sync::Arc;
+use std::task::{Context, Poll, ready};
 use std::time::Duration;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -27,6 +30,9 @@ const HEADER_BYTES_MAX: usize = 64 << 10;
 const LINGER: Duration = Duration::from_secs(5);
 /// Smaller responses fit a socket's send buffer, so they are not charged to the memory budget.
 const CHARGED_RESPONSE_BYTES_MIN: usize = 16 << 10;
+
+/// The memory that a streamed response is charged for the records that its handler has fetched.
+const STREAM_BYTES: usize = 1 << 20;
 
 struct Server<H> {
     handler: H,
@@ -71,12 +77,11 @@ impl<F: Future<Output: Into<Answer>>, H: Fn(Request) -> F> Server<H> {
     async fn serve(&self, stream: impl AsyncRead + AsyncWrite + Unpin, connection: Connection) -> hyper::Result<()> {
         let connection = &connection;
         let service = service_fn(move |request| async move {
-            Ok::<_, Infallible>(match connection.start_work() {
-                Ok(busy) => self.respond(request, connection).await.map(|body| Sent::new(body, Some(busy))),
-                Err(rejected) => {
-                    Answer::from(Response::from(rejected)).into_hyper(None).map(|body| Sent::new(body, None))
-                }
-            })
+            let response = self.respond(request, connection).await.unwrap_or_else(|rejected| {
+                let response = Answer::from(Response::from(rejected)).into_hyper(None);
+                response.map(|body| Sent { body, stream_memory: None, _busy: None })
+            });
+            Ok::<_, Infallible>(response)
         });
         let mut builder = hyper::server::conn::http1::Builder::new();
         // The listener enforces the deadline for headers.
@@ -84,21 +89,57 @@ impl<F: Future<Output: Into<Answer>>, H: Fn(Request) -> F> Server<H> {
         builder.serve_connection(TokioIo::new(stream), service).await
     }
 
-    async fn respond(&self, request: hyper::Request<Incoming>, connection: &Connection) -> hyper::Response<Body> {
+    async fn respond(
+        &self,
+        request: hyper::Request<Incoming>,
+        connection: &Connection,
+    ) -> Result<hyper::Response<Sent>, Rejected> {
+        let busy = connection.start_work()?;
         let request = Request::new(request, connection.clone(), Arc::clone(&self.memory), self.is_secure);
         let (origin, memory) = (request.headers.get(ORIGIN).cloned(), Rc::clone(&request.memory));
         let answer: Answer = match request.is_proper(self.allows_any_host) {
             true => (self.handler)(request).await.into(),
             false => Response::text(403, "this listener only accepts the host names localhost and 127.0.0.1").into(),
         };
-        answer.into_hyper(origin).map(|body| match (body, Rc::into_inner(memory)) {
-            (Body::Whole(bytes), Some(memory)) if bytes.len() >= CHARGED_RESPONSE_BYTES_MIN => {
-                let mut memory = memory.into_inner();
+        let (head, body) = answer.into_hyper(origin).into_parts();
+        let mut memory = memory.borrow().sibling();
+        let (body, stream_memory) = match body {
+            Body::Whole(bytes) if bytes.len() >= CHARGED_RESPONSE_BYTES_MIN => {
                 memory.set(bytes.len());
-                Body::Whole(Bytes::from_owner(Charged { bytes, _memory: memory }))
+                (Body::Whole(Bytes::from_owner(Charged { bytes, _memory: memory })), None)
             }
-            (body, _) => body,
-        })
+            Body::Whole(_) => (body, None),
+            Body::Pieces(_) => (body, Some(memory.grow(STREAM_BYTES).map(|()| memory)?)),
+        };
+        Ok(hyper::Response::from_parts(head, Sent { body, stream_memory, _busy: Some(busy) }))
+    }
+}
+
+/// A body that is being sent. It keeps its connection busy.
+struct Sent {
+    body: Body,
+    /// The memory of a streamed body. The stream is aborted if it outgrows the client's share.
+    stream_memory: Option<Reservation>,
+    _busy: Option<Busy>,
+}
+
+impl hyper::body::Body for Sent {
+    type Data = Bytes;
+    type Error = Rejected;
+
+    fn poll_frame(mut self: Pin<&mut Self>, context: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, Rejected>>> {
+        let Some(Ok(frame)) = ready!(Pin::new(&mut self.body).poll_frame(context)) else { return Poll::Ready(None) };
+        // Chunks like this one may be queued, in the handler, in its fetched records, and in the write buffer.
+        let bytes = STREAM_BYTES + (PIECES_MAX + 3) * frame.data_ref().map_or(0, Bytes::len);
+        Poll::Ready(Some(self.stream_memory.as_mut().map_or(Ok(()), |memory| memory.grow_to(bytes)).map(|()| frame)))
+    }
+
+    fn is_end_stream(&self) -> bool {
+        self.body.is_end_stream()
+    }
+
+    fn size_hint(&self) -> SizeHint {
+        self.body.size_hint()
     }
 }
 

@@ -72,7 +72,7 @@ impl KeyStore {
         match (kind, bytes) {
             (StoreKind::Pem, _) => pem::read(bytes, key_password.or(password)),
             (StoreKind::Java, [0xfe, 0xed, 0xfe, 0xed, ..]) => jks::read(bytes, password, key_password),
-            (StoreKind::Java, [0x30, ..]) => pkcs12::read(bytes, password.or(key_password)),
+            (StoreKind::Java, [0x30, ..]) => pkcs12::read(bytes, password, key_password),
             (StoreKind::Java, [0xce, 0xce, 0xce, 0xce, ..]) => {
                 Err("it is a JCEKS store: make it PKCS12 with `keytool -importkeystore -deststoretype PKCS12`".into())
             }

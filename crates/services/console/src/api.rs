@@ -146,7 +146,7 @@ async fn route(service: &Rc<Service>, path: &[&str], mut request: Request) -> Re
     user.admit(&mut request)?;
     let query = Query::parse(&request.query);
     if path == ["sql"] {
-        return sql::answer(service, credentials, request.from, &query);
+        return sql::answer(service, user.to_string(), credentials, request.from, &query);
     }
     let desk = service.desk(user).await?;
     if request.method == "GET" {
@@ -210,6 +210,8 @@ async fn log_in(service: &Service, request: &mut Request) -> Replied {
     let (Some(user), Some(password)) = (text("user"), text("password").map(Secret::new)) else {
         return Err(Failure::wrong("a login has `user` and `password`"));
     };
+    // The parsed body is not charged to any budget, so it must not wait for the brokers.
+    drop(body);
     if !service.takes_passwords {
         return Err(Failure::new(422, "this cluster has no listener on which a user logs in with a password"));
     }

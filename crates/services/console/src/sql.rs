@@ -13,6 +13,8 @@ use std::pin::Pin;
 
 /// A statement, and who asks.
 pub struct Asked {
+    /// The user, such as `User:alice`.
+    pub principal: String,
     /// The user's credentials, which the console has verified. `None` for an anonymous user.
     pub credentials: Option<Credentials>,
     /// The user's address.
@@ -32,11 +34,18 @@ pub trait Sql: Send + Sync + fmt::Debug {
     fn answer(&self, asked: Asked, lines: Sender) -> Answering;
 }
 
-pub(crate) fn answer(service: &Service, credentials: Option<Credentials>, host: IpAddr, query: &Query) -> Replied {
+pub(crate) fn answer(
+    service: &Service,
+    principal: String,
+    credentials: Option<Credentials>,
+    host: IpAddr,
+    query: &Query,
+) -> Replied {
     let none = || Failure::new(501, "SQL is not available: install the thalweg-sql executable next to thalweg");
     let sql = service.settings.sql.as_ref().ok_or_else(none)?;
     let statement = query.get("statement").ok_or_else(|| Failure::wrong("`statement` is missing"))?;
-    let asked = Asked { credentials, host, statement: statement.to_owned(), masks: service.settings.masks.clone() };
+    let asked =
+        Asked { principal, credentials, host, statement: statement.to_owned(), masks: service.settings.masks.clone() };
     let (lines, body) = Body::in_pieces();
     let answering = sql.answer(asked, lines.clone());
     tokio::task::spawn_local(async move {

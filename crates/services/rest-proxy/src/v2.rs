@@ -48,7 +48,7 @@ pub(crate) async fn answer(proxy: &Proxy, path: &[&str], mut request: Request) -
     let (base, from) = (proxy.base(&request), request.from);
     let body = match request.body().await {
         Ok(body) => body.to_vec(),
-        Err(_) => return Failure::new(413, "the body is too large").into(),
+        Err(rejected) => return Failure::new(rejected.status.into(), rejected.message).into(),
     };
     if !body.is_empty() && !sent.is_empty() && sent != V2 && embedded(&sent).is_none() {
         return Failure::new(415, "HTTP 415 Unsupported Media Type").into();

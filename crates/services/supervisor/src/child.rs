@@ -111,11 +111,7 @@ impl NodeLink {
     /// Calls the node. Exits the process if the node has gone, because no decision is safe without it.
     fn call<T: DeserializeOwned>(&self, call: &Call) -> T {
         let mut socket = self.0.lock();
-        send(socket.get_ref(), call).and_then(|()| receive(&mut socket)).unwrap_or_else(|error| {
-            tracing::error!(%error, "lost the connection to the node; exiting");
-            telemetry::flush_logs();
-            std::process::exit(1)
-        })
+        send(socket.get_ref(), call).and_then(|()| receive(&mut socket)).unwrap_or_else(|_| std::process::exit(1))
     }
 }
 

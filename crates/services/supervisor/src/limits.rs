@@ -34,9 +34,8 @@ pub fn limit_memory(bytes_max: usize) -> io::Result<()> {
     let watch = move || {
         loop {
             // Reading fails while the process has no free file descriptor.
-            if let Some(bytes) = anonymous_bytes("self").ok().filter(|bytes| *bytes > bytes_max) {
-                tracing::error!(bytes, limit = bytes_max, "memory limit exceeded; exiting");
-                telemetry::flush_logs();
+            if anonymous_bytes("self").is_ok_and(|bytes| bytes > bytes_max) {
+                // Logging could block on a full pipe. The parent reports the exit status.
                 std::process::exit(OUT_OF_MEMORY_STATUS);
             }
             std::thread::sleep(CHECK_INTERVAL);

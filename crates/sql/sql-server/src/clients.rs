@@ -12,7 +12,7 @@ use crate::error::Error;
 use crate::permissions::User;
 use crate::session::Session;
 use auth::Accounts;
-use http_server::{Limits, Listener, Stream};
+use http_server::{Busy, Limits, Listener, Rejected, Stream};
 use login::Opened;
 use network::TlsServer;
 use pgwire::{Catalog, Column, Connection, Datum, Demand, Key, Kind};
@@ -31,6 +31,11 @@ use words::Words;
 /// The maximum number of sessions, as `max_connections` defaults to in PostgreSQL.
 const SESSIONS_MAX: usize = 100;
 
+/// The maximum size of the results that one query message may buffer before its next statement runs.
+const SCRIPT_OUTPUT_BYTES_MAX: usize = 64 << 20;
+/// The maximum input that is buffered while a statement runs.
+const PIPELINED_BYTES_MAX: usize = 1 << 20;
+
 /// Returns the limits for a Postgres listener. One address can use at most half of the sessions.
 #[must_use]
 pub fn postgres_limits(http: &Limits) -> Limits {
@@ -43,8 +48,14 @@ struct Server {
     session: Session,
     accounts: Option<Arc<dyn Accounts + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
-    /// Cancels the running statement of an authenticated session, by its key.
-    cancellations: RefCell<BTreeMap<Key, Weak<Notify>>>,
+    /// The sessions by their cancellation keys.
+    sessions: RefCell<BTreeMap<Key, OpenSession>>,
+}
+
+struct OpenSession {
+    user: Option<String>,
+    /// Cancels the running statement. It is dropped with the session.
+    cancel: Weak<Notify>,
 }
 
 /// Serves Postgres clients. With `accounts` they must authenticate, and with `tls` they can request TLS. Returns only
@@ -55,11 +66,22 @@ pub async fn answer_postgres(
     accounts: Option<Arc<dyn Accounts + Send + Sync>>,
     tls: Option<Arc<TlsServer>>,
 ) -> io::Error {
-    let server = Rc::new(Server { session, accounts, tls, cancellations: RefCell::default() });
+    let server = Rc::new(Server { session, accounts, tls, sessions: RefCell::default() });
     listener.accept_all(move |stream| Rc::clone(&server).serve(stream)).await
 }
 
 impl Server {
+    /// Checks the limits on sessions: of the user, of the client's address, and of the port.
+    fn admit(&self, stream: &Stream, user: Option<&str>) -> Result<Busy, Rejected> {
+        let mut sessions = self.sessions.borrow_mut();
+        sessions.retain(|_, session| session.cancel.strong_count() > 0);
+        let own = sessions.values().filter(|session| user.is_some() && session.user.as_deref() == user).count();
+        if own >= SESSIONS_MAX / 2 {
+            return Err(Rejected { status: 429, message: format!("you already have {own} sessions; close one") });
+        }
+        stream.connection().start_work()
+    }
+
     async fn serve(self: Rc<Self>, stream: Stream) -> io::Result<()> {
         let host = stream.connection().address();
         // The first half is shown as a process ID, which clients expect to be positive.
@@ -67,16 +89,25 @@ impl Server {
         let key = (id & i32::MAX, secret);
         let accounts = self.accounts.as_deref().map(|accounts| accounts as &dyn Accounts);
         match login::open(stream, key, accounts, self.tls.clone()).await? {
-            Opened::Session(stream, connection, _busy) => {
+            Opened::Session(mut stream, mut connection) => {
+                let _busy = match self.admit(&stream, connection.user()) {
+                    Ok(busy) => busy,
+                    Err(rejected) => {
+                        connection.output().clear();
+                        connection.refuse("53300", &rejected.message, None);
+                        return stream.write_all(connection.output()).await;
+                    }
+                };
                 let cancelled = Rc::new(Notify::new());
-                self.cancellations.borrow_mut().retain(|_, other| other.strong_count() > 0);
-                self.cancellations.borrow_mut().insert(key, Rc::downgrade(&cancelled));
+                let open =
+                    OpenSession { user: connection.user().map(str::to_owned), cancel: Rc::downgrade(&cancelled) };
+                self.sessions.borrow_mut().insert(key, open);
                 let user = User { principal: format!("User:{}", connection.user().unwrap_or("ANONYMOUS")), host };
                 let client = Client { session: self.session.clone().for_user(user), catalog: None, timeout: None };
                 client.serve(stream, *connection, &cancelled).await
             }
             Opened::Cancel(key) => {
-                if let Some(cancelled) = self.cancellations.borrow().get(&key).and_then(Weak::upgrade) {
+                if let Some(cancelled) = self.sessions.borrow().get(&key).and_then(|session| session.cancel.upgrade()) {
                     cancelled.notify_waiters();
                 }
                 Ok(())
@@ -103,15 +134,27 @@ enum Answered {
     Copied(Table, pgwire::CopyFormat),
 }
 
+/// Buffers the client's next messages while a statement runs, and returns when the client disconnects.
+async fn read_until_closed(stream: &mut Stream, pipelined: &mut Vec<u8>) -> io::Result<()> {
+    while pipelined.len() < PIPELINED_BYTES_MAX {
+        if stream.read_buf(pipelined).await? == 0 {
+            return Ok(());
+        }
+    }
+    std::future::pending().await
+}
+
 impl Client {
     async fn serve(mut self, mut stream: Stream, mut connection: Connection, cancelled: &Notify) -> io::Result<()> {
-        let mut bytes = vec![0; 16 * 1024];
+        let (mut bytes, mut pipelined) = (vec![0; 16 * 1024], Vec::new());
         loop {
             while let Some(demand) = connection.next_demand().map_err(io::Error::other)? {
                 let is_script = matches!(demand, Demand::Script(_));
                 let is_cancelled = tokio::select! {
+                    biased;
                     () = self.meet(demand, &mut connection) => false,
                     () = cancelled.notified() => true,
+                    closed = read_until_closed(&mut stream, &mut pipelined) => return closed,
                 };
                 if is_cancelled {
                     connection.refuse("57014", "canceling statement due to user request", None);
@@ -122,6 +165,10 @@ impl Client {
                 stream.write_all(&std::mem::take(connection.output())).await?;
             }
             stream.write_all(&std::mem::take(connection.output())).await?;
+            if !pipelined.is_empty() && !connection.is_ended() {
+                connection.receive(&std::mem::take(&mut pipelined));
+                continue;
+            }
             let length = if connection.is_ended() { 0 } else { stream.read(&mut bytes).await? };
             if length == 0 {
                 return Ok(());
@@ -138,6 +185,11 @@ impl Client {
                     connection.complete_nothing();
                 }
                 for (_, statement) in statements {
+                    if connection.output().len() > SCRIPT_OUTPUT_BYTES_MAX {
+                        let message = "the results of one query message exceed 64 MiB; send its statements separately";
+                        connection.refuse("54000", message, None);
+                        break;
+                    }
                     if !self.answer(statement, true, connection).await {
                         break;
                     }

@@ -7,6 +7,8 @@ use conformance::node::Kind;
 use conformance::process::{CLIENT_DEADLINE, Running, run, run_any, signal, until};
 use conformance::rig::Scene;
 use rustix::process::Signal;
+use std::io::{Read, Write};
+use std::net::TcpStream;
 use std::path::PathBuf;
 use std::process::Command;
 
@@ -164,5 +166,37 @@ pub(super) fn wrong_settings(scene: &Scene<'_>) -> Result<(), Fault> {
         let failure = run(&mut server(scene, configs)?, CLIENT_DEADLINE).err().map(|fault| format!("{fault:?}"));
         ensure(failure.as_ref().is_some_and(|text| text.contains(message)), || format!("{configs:?}: {failure:?}"))?;
     }
+    Ok(())
+}
+
+/// Starts a Postgres session. Returns `None` if the server has too many.
+fn postgres_session(address: &str) -> Result<Option<TcpStream>, Fault> {
+    let mut stream = conformance::wire::connect(address)?;
+    stream.write_all(b"\0\0\0\x10\0\x03\0\0user\0a\0\0").during("the startup message")?;
+    let mut response = Vec::new();
+    while !response.ends_with(b"Z\0\0\0\x05I") {
+        let mut byte = [0];
+        if stream.read(&mut byte).during("the startup response")? == 0 {
+            let text = String::from_utf8_lossy(&response);
+            return ensure(text.contains("53300"), || format!("the session failed: {text}")).map(|()| None);
+        }
+        response.extend(byte);
+    }
+    Ok(Some(stream))
+}
+
+pub(super) fn postgres_sessions(scene: &Scene<'_>) -> Result<(), Fault> {
+    let address = free(scene)?;
+    let _node = Node::start(scene, &format!("thalweg.sql.postgres.listen={address}"))?;
+    let query = b"SELECT pg_sleep(3600)\0";
+    let message = [&b"Q"[..], &(query.len() as u32 + 4).to_be_bytes(), query].concat();
+    let mut sessions = Vec::new();
+    while let Some(mut session) = postgres_session(&address)?.filter(|_| sessions.len() <= 50) {
+        session.write_all(&message).during("a query")?;
+        sessions.push(session);
+    }
+    ensure(sessions.len() == 50, || format!("one address got {} sessions", sessions.len()))?;
+    drop(sessions);
+    until(CLIENT_DEADLINE, || "the sessions of dead clients stay open".to_owned(), || postgres_session(&address))?;
     Ok(())
 }

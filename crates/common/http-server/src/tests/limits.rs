@@ -1,7 +1,7 @@
 //! A client over a limit gets an error, and other clients are served.
 
 use crate::connections::{FIRST_REQUEST_TIMEOUT, IDLE_TIMEOUT, SPARE_CONNECTIONS, WRITE_TIMEOUT};
-use crate::request::BODY_TIMEOUT;
+use crate::request::{BODY_TIMEOUT, REQUEST_BYTES};
 use crate::{Body, Limits, Listener, ListenerOptions, MemoryBudget, Request, Response, serve};
 use std::net::SocketAddr;
 use std::sync::Arc;
@@ -11,7 +11,7 @@ use tokio::net::{TcpSocket, TcpStream};
 use tokio::task::{LocalSet, spawn_local};
 
 const CONNECTIONS_PER_ADDRESS: usize = 4;
-const SHARE: usize = 1 << 20;
+const SHARE: usize = 4 << 20;
 
 /// Treats the query as the user's name. `/wait` never responds, and `/large` sends more than a socket buffers.
 async fn handle(mut request: Request) -> Response {
@@ -24,6 +24,15 @@ async fn handle(mut request: Request) -> Response {
         (Err(rejected), _) => rejected.into(),
         (_, "/wait") => std::future::pending().await,
         (_, "/large") => Response { status: 200, content_type: None, body: Body::from("x".repeat(32 << 20)) },
+        (_, "/detach") => {
+            spawn_local(async move { (std::future::pending::<()>().await, request) });
+            Response::text(202, "")
+        }
+        (_, "/stream") => {
+            let (sender, body) = Body::in_pieces();
+            spawn_local(async move { while sender.send(vec![0; SHARE / 16].into()).await.is_ok() {} });
+            Response { status: 200, content_type: None, body }
+        }
         (Ok(body), _) => Response::text(200, &body.len().to_string()),
     }
 }
@@ -116,7 +125,7 @@ async fn one_user_cannot_take_the_memory_of_another() {
     with_server(async |server| {
         let body = vec![b'x'; SHARE / 3];
         let held = server.send(1, "/wait?alice", body.len(), &body).await;
-        server.wait_for_memory(|used| used == 2 * body.len()).await;
+        server.wait_for_memory(|used| used == REQUEST_BYTES + 2 * body.len()).await;
         assert_eq!(server.status(1, "/?alice", &body).await, 429);
         assert_eq!(server.status(1, "/?bob", &body).await, 200);
         drop(held);
@@ -149,7 +158,7 @@ async fn busy_connections_are_limited_by_address_and_in_total() {
         let mut busy = Vec::new();
         for (count, host) in (1..).zip([1, 1, 1, 1, 2, 2]) {
             busy.push(server.send(host, "/wait?alice", 1, b"x").await);
-            server.wait_for_memory(|used| used == 2 * count).await;
+            server.wait_for_memory(|used| used == (REQUEST_BYTES + 2) * count).await;
             if count == CONNECTIONS_PER_ADDRESS {
                 assert_eq!((server.status(1, "/", b"").await, server.status(3, "/", b"").await), (429, 200));
             }
@@ -190,4 +199,44 @@ async fn an_unread_response_is_charged_until_it_times_out() {
         assert_eq!(server.memory.used_bytes(), 0);
     })
     .await;
+}
+
+#[tokio::test]
+async fn clients_without_login_use_none_of_the_budget() {
+    with_server(async |server| {
+        let _waiting = server.send(1, "/", 16 << 10, &[b','; 16_000]).await;
+        assert_eq!(server.status(1, "/", &[b','; 16_000]).await, 200);
+        assert_eq!(server.memory.used_bytes(), 0);
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn requests_that_outlive_their_connection_still_count() {
+    with_server(async |server| {
+        for _ in 0..SHARE / REQUEST_BYTES {
+            assert_eq!(server.status(1, "/detach?alice", b"").await, 202);
+        }
+        assert_eq!((server.status(1, "/?alice", b"").await, server.status(1, "/?bob", b"").await), (429, 200));
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn unread_streams_are_charged_to_their_user() {
+    with_server(async |server| {
+        let _unread = server.send(1, "/stream?alice", 0, b"").await;
+        server.wait_for_memory(|used| used > SHARE / 2).await;
+        // The second stream does not fit, so it is aborted instead of running forever.
+        drop(server.send(1, "/stream?alice", 0, b"").await.read_to_end(&mut Vec::new()).await);
+        assert!(server.memory.used_bytes() <= SHARE);
+        assert_eq!(server.status(1, "/stream?bob", b"").await, 200);
+    })
+    .await;
+}
+
+#[test]
+fn an_ipv6_host_is_limited_by_its_network() {
+    let group = |address: &str| crate::connections::group_of(address.parse().unwrap()).to_string();
+    assert_eq!([group("2001:db8::1:2"), group("::1"), group("192.0.2.1")], ["2001:db8::", "::1", "192.0.2.1"]);
 }

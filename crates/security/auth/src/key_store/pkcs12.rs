@@ -5,17 +5,27 @@ use crate::encrypted::WRONG_PASSWORD;
 use crate::secret::Secret;
 use p12_keystore::Pkcs12Archive;
 use p12_keystore::error::Error;
+use pkcs8::der::asn1::{Any, OctetString};
+use pkcs8::der::{Decode, Encode};
+use pkcs12::pfx::Pfx;
 use types::ConfigError;
 
-/// Reads a store. Its keys must have the store's password, as keytool enforces.
-pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, ConfigError> {
-    let archive = Pkcs12Archive::from_pkcs12(bytes, password.map_or("", Secret::reveal));
+/// Reads a store. Without `password` its integrity is not checked, as in Java.
+pub(super) fn read(
+    bytes: &[u8],
+    password: Option<&Secret>,
+    key_password: Option<&Secret>,
+) -> Result<KeyStore, ConfigError> {
+    let [store_password, key_password] =
+        [password, key_password.or(password)].map(|one| one.map_or("", Secret::reveal));
+    let archive = match Pkcs12Archive::from_pkcs12(bytes, store_password) {
+        Err(Error::MacError(_)) if password.is_some() => return Err(WRONG_PASSWORD.into()),
+        Err(_) => read_parts(bytes, [store_password, key_password]),
+        archive => archive,
+    };
     let archive = archive.map_err(|error| match error {
-        Error::MacError(_) if password.is_none() => "its password is missing".to_owned(),
-        Error::MacError(_) => WRONG_PASSWORD.to_owned(),
-        Error::UnpadError | Error::Pkcs5Error(_) => {
-            "failed to decrypt it; the keys of a PKCS12 store must have the store's password".to_owned()
-        }
+        Error::UnpadError | Error::Pkcs5Error(_) if password.is_none() => "its password is missing".to_owned(),
+        Error::UnpadError | Error::Pkcs5Error(_) => format!("{WRONG_PASSWORD} for its key: check ssl.key.password"),
         error => format!("it is not a valid PKCS12 store: {error}"),
     })?;
     let all: Vec<Vec<u8>> = archive.certs.iter().map(|bag| bag.cert.as_der().to_vec()).collect();
@@ -30,4 +40,21 @@ pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, 
     let is_in_chain = |certificate: &Vec<u8>| keys.iter().any(|entry| entry.chain.contains(certificate));
     let certificates = all.into_iter().filter(|certificate| !is_in_chain(certificate)).collect();
     Ok(KeyStore { keys, certificates })
+}
+
+/// Reads each part of a store with the first of `passwords` that fits, without checking the store's MAC. The library
+/// itself takes one password for everything, but Java lets keys have their own.
+fn read_parts(bytes: &[u8], passwords: [&str; 2]) -> Result<Pkcs12Archive, Error> {
+    let mut store = Pfx { mac_data: None, ..Pfx::from_der(bytes)? };
+    let parts = Vec::<Any>::from_der(store.auth_safe.content.decode_as::<OctetString>()?.as_bytes())?;
+    let mut archive = Pkcs12Archive { keys: Vec::new(), certs: Vec::new(), secrets: Vec::new() };
+    for part in parts {
+        store.auth_safe.content = Any::encode_from(&OctetString::new(vec![part].to_der()?)?)?;
+        let bytes = store.to_der()?;
+        let read = |password| Pkcs12Archive::from_pkcs12(&bytes, password);
+        let part = read(passwords[0]).or_else(|_| read(passwords[1]))?;
+        archive.keys.extend(part.keys);
+        archive.certs.extend(part.certs);
+    }
+    Ok(archive)
 }

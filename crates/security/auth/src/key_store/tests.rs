@@ -56,3 +56,13 @@ fn what_is_no_store_is_told() {
     assert!(read(&[0xfe, 0xed, 0xfe, 0xed], StoreKind::Java).contains("too early"));
     assert!(read(&[0x30, 3, 2, 1, 3], StoreKind::Java).contains("not a valid PKCS12 store"));
 }
+
+#[test]
+fn a_pkcs12_store_may_have_no_password_or_two() {
+    assert_eq!(names(&store("trust-clear.p12", "").expect("it needs none").certificates), ["CN=Test CA"]);
+    let bytes = include_bytes!("../../testdata/stores/node-two-passwords.p12");
+    let read =
+        |key: &str| KeyStore::read(bytes, StoreKind::Java, Some(&Secret::new("secret")), Some(&Secret::new(key)));
+    assert_eq!(names(&read("other").expect("both are right").keys[0].chain), ["CN=node,O=Thalweg", "CN=Test CA"]);
+    assert!(read("wrong").expect_err("one is wrong").contains("ssl.key.password"));
+}

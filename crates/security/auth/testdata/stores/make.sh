@@ -30,3 +30,19 @@ for type in p12 jks; do
   keytool -importcert -noprompt -alias ca -file ca.pem -keystore "trust.$type" -storepass secret \
     -storetype "$([ $type = p12 ] && echo PKCS12 || echo JKS)" 2>/dev/null
 done
+openssl pkcs12 -export -nokeys -certpbe NONE -in ca.pem -passout pass:secret -out trust-clear.p12
+# keytool cannot give a key its own password, but Java's API can.
+cat >"$work/Two.java" <<'JAVA'
+import java.io.*;
+import java.security.KeyStore;
+
+class Two {
+  public static void main(String[] args) throws Exception {
+    char[] password = "secret".toCharArray();
+    KeyStore store = KeyStore.getInstance(new File("node.p12"), password);
+    store.setKeyEntry("node", store.getKey("node", password), "other".toCharArray(), store.getCertificateChain("node"));
+    store.store(new FileOutputStream("node-two-passwords.p12"), password);
+  }
+}
+JAVA
+java "$work/Two.java"

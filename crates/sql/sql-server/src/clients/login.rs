@@ -1,7 +1,7 @@
 //! Runs the Postgres handshake on a socket.
 
 use auth::Accounts;
-use http_server::{Busy, Stream};
+use http_server::Stream;
 use network::TlsServer;
 use pgwire::{Connection, Handshake, Key, Progress};
 use std::io;
@@ -12,13 +12,10 @@ use tokio::io::{AsyncReadExt, AsyncWriteExt};
 /// Delays the response to a wrong password, to slow down guessing.
 const FAILURE_DELAY: Duration = Duration::from_secs(1);
 
-/// The SQLSTATE for a connection over the limit.
-const TOO_MANY_CONNECTIONS: &str = "53300";
-
 /// The outcome of a handshake.
 pub(super) enum Opened {
     /// The client has authenticated, or does not have to.
-    Session(Stream, Box<Connection>, Busy),
+    Session(Stream, Box<Connection>),
     /// The client connected to cancel the statement of the session with this key.
     Cancel(Key),
     /// The client failed to authenticate, or disconnected.
@@ -51,14 +48,7 @@ pub(super) async fn open(
                 stream = stream.secured(tls.as_ref().expect("TLS is offered only with a server")).await?;
                 next
             }
-            Progress::Ready(mut connection) => match stream.connection().start_work() {
-                Ok(busy) => return Ok(Opened::Session(stream, connection, busy)),
-                Err(rejected) => {
-                    connection.output().clear();
-                    connection.refuse(TOO_MANY_CONNECTIONS, &rejected.message, None);
-                    return stream.write_all(connection.output()).await.map(|()| Opened::Closed);
-                }
-            },
+            Progress::Ready(connection) => return Ok(Opened::Session(stream, connection)),
             Progress::Cancel(key) => return Ok(Opened::Cancel(key)),
             Progress::Rejected => return Ok(Opened::Closed),
         };

@@ -7,15 +7,16 @@ use http_server::Sender;
 use serde_json::Value;
 use std::path::PathBuf;
 use std::process::Stdio;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex, PoisonError, Weak};
 use std::{fmt, io};
 use supervisor::ClusterAccess;
 use tokio::io::{AsyncBufReadExt, AsyncReadExt, AsyncWriteExt, BufReader};
 use tokio::process::{ChildStdout, Command};
-use tokio::sync::Semaphore;
 
 /// The maximum number of statements that run concurrently.
 const STATEMENTS_MAX: usize = 16;
+/// The maximum for one user, or for one address without login.
+const STATEMENTS_PER_USER_MAX: usize = 4;
 /// The memory limit of one statement.
 const MEMORY_BYTES_MAX: usize = 512 << 20;
 /// The maximum size of one result row.
@@ -24,12 +25,29 @@ const ROW_BYTES_MAX: u64 = 1 << 20;
 pub(super) struct SqlProcesses {
     program: PathBuf,
     access: ClusterAccess,
-    slots: Arc<Semaphore>,
+    /// The owners of the running statements.
+    running: Mutex<Vec<Weak<String>>>,
 }
 
 impl SqlProcesses {
     pub(super) fn new(program: PathBuf, access: ClusterAccess) -> SqlProcesses {
-        SqlProcesses { program, access, slots: Arc::new(Semaphore::new(STATEMENTS_MAX)) }
+        SqlProcesses { program, access, running: Mutex::default() }
+    }
+
+    /// Takes a slot for `owner` until the result is dropped.
+    fn take_slot(&self, owner: String) -> io::Result<Arc<String>> {
+        let mut running = self.running.lock().unwrap_or_else(PoisonError::into_inner);
+        running.retain(|slot| slot.strong_count() > 0);
+        if running.iter().filter_map(Weak::upgrade).filter(|other| **other == owner).count() >= STATEMENTS_PER_USER_MAX
+        {
+            return Err(io::Error::other(format!("you already run {STATEMENTS_PER_USER_MAX} statements; stop one")));
+        }
+        if running.len() >= STATEMENTS_MAX {
+            return Err(io::Error::other(format!("{STATEMENTS_MAX} statements are already running; retry later")));
+        }
+        let slot = Arc::new(owner);
+        running.push(Arc::downgrade(&slot));
+        Ok(slot)
     }
 }
 
@@ -40,7 +58,8 @@ impl fmt::Debug for SqlProcesses {
 }
 
 impl Sql for SqlProcesses {
-    fn answer(&self, Asked { credentials, host, statement, masks }: Asked, lines: Sender) -> Answering {
+    fn answer(&self, Asked { principal, credentials, host, statement, masks }: Asked, lines: Sender) -> Answering {
+        let slot = self.take_slot(if credentials.is_some() { principal } else { host.to_string() });
         let credentials = credentials.map(|credentials| match credentials {
             Credentials::Password { user, password, .. } => {
                 ConsoleCredentials { user: Some(user), secret: password.reveal().to_owned() }
@@ -49,11 +68,10 @@ impl Sql for SqlProcesses {
         });
         let access = self.access.clone();
         let request = ConsoleStatement { access, credentials, host, statement, memory_bytes_max: MEMORY_BYTES_MAX };
-        let (mut command, slot) = (Command::new(&self.program), Arc::clone(&self.slots).try_acquire_owned());
+        let mut command = Command::new(&self.program);
         command.arg("console-statement").stdin(Stdio::piped()).stdout(Stdio::piped()).kill_on_drop(true);
         Box::pin(async move {
-            let busy = |_| io::Error::other(format!("{STATEMENTS_MAX} statements are already running; retry later"));
-            let _slot = slot.map_err(busy)?;
+            let _slot = slot?;
             let mut child = command.spawn()?;
             let (mut input, output) = child.stdin.take().zip(child.stdout.take()).expect("both are pipes");
             input.write_all(&serde_json::to_vec(&request)?).await?;
@@ -92,5 +110,21 @@ async fn forward(output: ChildStdout, masks: &Masks, lines: &Sender) -> io::Resu
         if let Some(topic) = topics.iter().filter_map(Value::as_str).find(|topic| masks.hide_some_of(topic)) {
             return Err(io::Error::other(format!("fields of {topic} are hidden here, so no statement reads it")));
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn one_user_cannot_take_every_slot() {
+        let processes = SqlProcesses::new(PathBuf::new(), ClusterAccess::default());
+        let take = |owner: &str| processes.take_slot(owner.to_owned());
+        let mut slots: Vec<_> = std::iter::from_fn(|| take("alice").ok()).collect();
+        assert_eq!(slots.len(), STATEMENTS_PER_USER_MAX);
+        assert!(take("bob").is_ok());
+        slots.pop();
+        assert!(take("alice").is_ok());
     }
 }
