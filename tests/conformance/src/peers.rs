@@ -336,9 +336,9 @@ pub fn thalweg() -> Result<PathBuf, Fault> {
     }
     let target =
         std::env::var_os("CARGO_TARGET_DIR").map_or_else(|| crate::rig::workspace().join("target"), PathBuf::from);
-    let path = target.join("driven/thalweg");
+    let path = target.join("testing/thalweg");
     if path.exists() {
         return Ok(path);
     }
-    fail(format!("{} is not built: cargo build --profile driven --package thalweg", path.display()))
+    fail(format!("{} is not built: cargo xtask test conformance", path.display()))
 }
