@@ -2,7 +2,7 @@
 //!
 //! ```
 //! #[global_allocator]
-//! static ALLOCATOR: allocations::Counting = allocations::Counting;
+//! static ALLOCATOR: thalweg_counting_allocator::Counting = thalweg_counting_allocator::Counting;
 //! ```
 //!
 //! It knows no limit: `fuzz/src/heap.rs` has one, and ends the process.
