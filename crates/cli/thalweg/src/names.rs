@@ -20,6 +20,15 @@ enum Wanted<'a> {
     Pattern(Regex),
 }
 
+impl Wanted<'_> {
+    fn matches(&self, name: &str) -> bool {
+        match self {
+            Wanted::Name(wanted) => *wanted == name,
+            Wanted::Pattern(pattern) => pattern.is_match(name),
+        }
+    }
+}
+
 /// Whether a topic can be called so.
 pub(crate) fn is_name(word: &str) -> bool {
     word.chars().all(|c| c.is_ascii_alphanumeric() || "._-".contains(c))
@@ -36,6 +45,12 @@ fn wanted(word: &str) -> Result<Wanted<'_>, Failure> {
         Failure::said(format!("`{}` is neither a topic's name nor a regular expression", word.escape_debug()))
     })?;
     Ok(Wanted::Pattern(pattern))
+}
+
+/// Returns a predicate for topic names that match one of `words`. Every name matches if there are no words.
+pub(crate) fn filter(words: &[String]) -> Result<impl Fn(&str) -> bool, Failure> {
+    let patterns = words.iter().map(|word| wanted(word)).collect::<Result<Vec<_>, _>>()?;
+    Ok(move |name: &str| patterns.is_empty() || patterns.iter().any(|pattern| pattern.matches(name)))
 }
 
 /// The topics that a pattern matches, by name and without Kafka's own.
@@ -108,10 +123,7 @@ mod tests {
 
     #[test]
     fn a_word_is_a_pattern_when_no_topic_can_be_called_so() {
-        let matches = |word, name: &str| match wanted(word).expect("is read") {
-            Wanted::Name(wanted) => wanted == name,
-            Wanted::Pattern(pattern) => pattern.is_match(name),
-        };
+        let matches = |word: &str, name: &str| filter(&[word.to_owned()]).expect("is valid")(name);
         assert!(matches("rides.eu", "rides.eu") && !matches("rides.eu", "rides-eu"));
         assert!(matches("rides.*", "rides.eu") && matches("a|b", "b") && !matches("a|b", "ab"));
         assert!(!matches("ides.*", "rides") && matches("^rid", "rides") && !matches("^ides", "rides"));

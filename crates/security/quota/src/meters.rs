@@ -85,6 +85,9 @@ impl Meters {
     ) -> Duration {
         let limit = self.table.of_client(Quota::ControllerMutationRate, user, client_id);
         let Some(Limit { quota, shared_by }) = limit else { return Duration::ZERO };
+        if self.buckets.len() >= METERS_MAX && !self.buckets.contains_key(&shared_by) {
+            self.buckets.retain(|_, bucket| !bucket.is_full(now));
+        }
         let is_full = self.buckets.len() >= METERS_MAX && !self.buckets.contains_key(&shared_by);
         let bucket = self.buckets.entry(if is_full { TOO_MANY } else { shared_by });
         let span = self.window_of_changes.full();
@@ -137,5 +140,19 @@ mod tests {
         assert_eq!((meters.rates.len(), waits), (METERS_MAX + 1, 9), "those who found no room share one count");
         meters.record(Monotonic(0).plus_millis(120_000), Quota::ProducerByteRate, "ann", "later", 1.0);
         assert_eq!(meters.rates.len(), 1, "what is long past is forgotten");
+    }
+
+    #[test]
+    fn idle_mutation_buckets_make_room_for_new_clients() {
+        let mut table = Table::default();
+        table.set(&[(EntityKind::ClientId, None)].into_iter().collect(), "controller_mutation_rate", 1.0);
+        let mut meters = Meters::new(WINDOW, WINDOW);
+        meters.set_table(table);
+        for client in 0..METERS_MAX {
+            meters.take_mutations(Monotonic(0), "ann", &client.to_string(), 1.0);
+        }
+        let later = Monotonic(0).plus_millis(120_000);
+        assert!(!meters.take_mutations(later, "ann", "busy", 100.0).is_zero());
+        assert!(meters.mutation_debt(later, "ann", "quiet").is_zero(), "throttled for another client's mutations");
     }
 }

@@ -187,3 +187,11 @@ fn values_and_arguments_are_limited() {
         assert_eq!(outcome(text.to_owned()), expected, "{text}");
     }
 }
+
+#[test]
+fn between_follows_three_valued_logic() {
+    let catalog = Catalog::new(Vec::new(), "test", "test");
+    let text = "SELECT NULL NOT BETWEEN 1 AND 2, 1 BETWEEN 0 AND NULL, 1 NOT BETWEEN 2 AND NULL, 1 BETWEEN 0 AND 2";
+    let rows = Query::new(text, &catalog).and_then(|query| query.run(&catalog, Vec::new())).expect("a valid query");
+    assert_eq!(rows, [[Datum::Null, Datum::Null, Datum::Bool(true), Datum::Bool(true)]]);
+}

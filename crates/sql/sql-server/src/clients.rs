@@ -255,7 +255,7 @@ impl Client {
         let words = Words::new(text);
         if let Some(tag) = words.courtesy() {
             match tag {
-                "BEGIN" => connection.set_transaction(true),
+                "BEGIN" | "START TRANSACTION" => connection.set_transaction(true),
                 "COMMIT" | "ROLLBACK" => {
                     let goes_on = text.to_uppercase().contains(" TO ");
                     connection.set_transaction(goes_on);
@@ -263,7 +263,13 @@ impl Client {
                         connection.close(None);
                     }
                 }
-                "SET" => self.timeout = words.timeout().unwrap_or(self.timeout),
+                "SET" => {
+                    if let Some(value) = words.timeout() {
+                        let invalid = || Refused::Postgres("22023", format!("invalid statement_timeout: {value}"));
+                        let timeout = words::parse_timeout(&value).ok_or_else(invalid)?;
+                        self.timeout = (!timeout.is_zero()).then_some(timeout);
+                    }
+                }
                 _ => {}
             }
             return Ok(Answered::Done(tag));

@@ -32,7 +32,7 @@ pub(super) const TOOLS: &[(&str, &str)] = &[
     ("kafka-share-consumer-perf-test", "no command here yet: Kafka's tool runs against Thalweg as it is"),
     ("kafka-share-groups", "`thalweg group`"),
     ("kafka-storage", "`thalweg storage`"),
-    ("kafka-streams-application-reset", "`thalweg group reset-offsets`"),
+    ("kafka-streams-application-reset", "`thalweg streams reset`"),
     ("kafka-streams-groups", "`thalweg group`"),
     ("kafka-topics", "`thalweg topic`"),
     ("kafka-transactions", "`thalweg transaction`"),

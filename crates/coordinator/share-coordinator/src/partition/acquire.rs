@@ -90,7 +90,7 @@ impl SharePartition {
     }
 
     /// The records in flight that nobody holds, in order: holes, and what was given back.
-    fn free(&self) -> impl Iterator<Item = (i64, i64)> {
+    pub(super) fn free(&self) -> impl Iterator<Item = (i64, i64)> {
         let mut at = self.start;
         self.runs.iter().flat_map(move |(first, run)| {
             let hole = (at < *first).then(|| (at, first - 1));

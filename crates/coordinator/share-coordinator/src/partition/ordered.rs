@@ -29,7 +29,7 @@ impl SharePartition {
     #[must_use]
     pub fn wanted_in_order(&self, limits: &Limits, records_max: i64) -> Option<(i64, i64)> {
         let room = limits.locks_max - self.in_flight();
-        let is_free = self.runs.values().any(Run::is_free);
+        let is_free = self.free().next().is_some();
         (room > 0 || is_free).then(|| (self.start, self.next + records_max.min(room.max(0)) - 1))
     }
 
@@ -193,5 +193,14 @@ mod tests {
         assert_eq!(partition.wanted_in_order(&LIMITS, 99), None);
         say(&mut partition, "one", 0, 1);
         assert_eq!(take(&mut partition, "one", 99, &log), [(8, 8, 1)]);
+    }
+
+    #[test]
+    fn unwritten_records_are_redelivered_when_a_restored_window_is_full() {
+        // Offsets 0 to 6 were acquired under the previous leader, which does not persist acquisitions.
+        let acknowledged = crate::StateBatch { first: 7, last: 7, state: Outcome::Acknowledged.code(), count: 1 };
+        let mut partition = SharePartition::new(0, &[acknowledged]).unwrap();
+        assert_eq!(partition.wanted_in_order(&LIMITS, 99), Some((0, 7)));
+        assert_eq!(take(&mut partition, "one", 99, &log("a a a a a a a a a a")), [(0, 6, 1)]);
     }
 }

@@ -130,7 +130,11 @@ impl Compiler<'_> {
                 let high = self.compare(expr, "<=", high, scope)?;
                 let negated = *negated;
                 Ok(Code::new(Kind::BOOL, move |env| {
-                    Ok(Datum::Bool((low.is_true(env)? && high.is_true(env)?) != negated))
+                    Ok(match (low.value(env)?, high.value(env)?) {
+                        (Datum::Bool(false), _) | (_, Datum::Bool(false)) => Datum::Bool(negated),
+                        (Datum::Bool(true), Datum::Bool(true)) => Datum::Bool(!negated),
+                        _ => Datum::Null,
+                    })
                 }))
             }
             Expr::Like { negated, expr, pattern, escape_char, .. } => {

@@ -19,6 +19,25 @@ fn name_in(text: &str) -> String {
     }
 }
 
+/// Parses a timeout in PostgreSQL's units; the default unit is milliseconds. Zero disables the timeout. Returns `None`
+/// for an invalid value.
+pub(super) fn parse_timeout(value: &str) -> Option<Duration> {
+    if value == "default" {
+        return Some(Duration::ZERO);
+    }
+    let number = value.trim_end_matches(char::is_alphabetic);
+    let unit_seconds = match &value[number.len()..] {
+        "us" => 1e-6,
+        "" | "ms" => 1e-3,
+        "s" => 1.0,
+        "min" => 60.0,
+        "h" => 3_600.0,
+        "d" => 86_400.0,
+        _ => return None,
+    };
+    Duration::try_from_secs_f64(number.parse::<f64>().ok()? * unit_seconds).ok()
+}
+
 impl<'a> Words<'a> {
     pub(super) fn new(text: &'a str) -> Words<'a> {
         let text = text.trim().trim_end_matches(';').trim_end();
@@ -52,15 +71,11 @@ impl<'a> Words<'a> {
         })
     }
 
-    /// The time of `SET statement_timeout`; the inner `None` is for none.
-    #[expect(clippy::option_option, reason = "no such setting, and one without a limit")]
-    pub(super) fn timeout(&self) -> Option<Option<Duration>> {
+    /// Returns the value of `SET statement_timeout`, or `None` for another statement.
+    pub(super) fn timeout(&self) -> Option<String> {
         let at = self.all.iter().position(|word| word == "STATEMENT_TIMEOUT")?;
-        let value = self.all[at + 1..].iter().find(|word| *word != "TO")?.trim_matches('\'').to_lowercase();
-        let digits = value.trim_end_matches(|letter: char| letter.is_alphabetic());
-        let unit = if value.ends_with("ms") || !value.ends_with('s') { 1 } else { 1000 };
-        let millis = digits.parse::<u64>().ok()?.saturating_mul(unit);
-        Some(Some(Duration::from_millis(millis)).filter(|timeout| !timeout.is_zero()))
+        let value: String = self.all[at + 1..].iter().map(String::as_str).filter(|word| *word != "TO").collect();
+        Some(value.trim_matches('\'').to_lowercase())
     }
 
     /// The name and the query of `DECLARE c CURSOR FOR ..`.
@@ -173,10 +188,21 @@ mod tests {
         assert_eq!(Words::new("CLOSE c").closed(), Some(Some("c".to_owned())));
         let copied = Words::new("COPY (SELECT ')' FROM (SELECT 1) a) TO STDOUT (FORMAT binary)").copied();
         assert_eq!(copied, Some(("SELECT ')' FROM (SELECT 1) a", CopyFormat::Binary)));
-        assert_eq!(Words::new("SET statement_timeout = '5s'").timeout(), Some(Some(Duration::from_secs(5))));
-        assert_eq!(Words::new("SET LOCAL statement_timeout TO 0").timeout(), Some(None));
         assert_eq!(Words::new("SELECT pg_sleep(0.5)").slept(), Some(Duration::from_millis(500)));
         assert_eq!(Words::new("SHOW STREAMS").shown(), None);
         assert_eq!(Words::new("show time zone").shown(), Some(("TimeZone".to_owned(), "UTC")));
+    }
+
+    #[test]
+    fn statement_timeout_has_postgres_units() {
+        let millis = |text| super::parse_timeout(&Words::new(text).timeout()?).map(|timeout| timeout.as_millis());
+        assert_eq!(millis("SET statement_timeout = '5s'"), Some(5_000));
+        assert_eq!(millis("SET statement_timeout = 250"), Some(250));
+        assert_eq!(millis("SET statement_timeout = '5min'"), Some(300_000));
+        assert_eq!(millis("SET statement_timeout = '1.5 h'"), Some(5_400_000));
+        assert_eq!(millis("SET LOCAL statement_timeout TO 0"), Some(0));
+        assert_eq!(millis("SET statement_timeout TO DEFAULT"), Some(0));
+        assert_eq!(millis("SET statement_timeout = '5 weeks'"), None);
+        assert_eq!(millis("SET statement_timeout = -1"), None);
     }
 }

@@ -71,8 +71,9 @@ async fn kept_ms(admin: &Admin) -> Result<i64, Failure> {
 
 /// Lists them.
 pub(super) async fn list(admin: &Admin, names: &[String], format: Format) -> Result<(), Failure> {
+    let matches = crate::names::filter(names)?;
     let mut topics = deleted(admin).await?;
-    topics.retain(|topic| names.is_empty() || names.contains(&topic.copies.topic));
+    topics.retain(|topic| matches(&topic.copies.topic));
     if topics.is_empty() {
         output::none(
             format,
