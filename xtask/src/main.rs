@@ -1,5 +1,5 @@
 //! Developer tasks, each with its own arguments:
-//! - checks: `tidy [--lower | --prose [PATH..]]`, `test [STAGE]`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
+//! - checks: `tidy`, `test [STAGE]`, `fuzz [TARGET..] [--seconds N]`, `sim`, `crash`, `ci`
 //! - beside Apache Kafka: `diff`, `takeover`, `bench [WORKLOAD..]`
 //! - what is made: `codegen [--check]`, `book`, `package [--try] [ARCHITECTURE..]`, `peers`
 

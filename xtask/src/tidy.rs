@@ -10,7 +10,6 @@ mod layers;
 mod lengths;
 mod manifests;
 mod manners;
-mod prose;
 mod rust;
 
 use std::path::Path;
@@ -45,27 +44,12 @@ pub(crate) struct SourceFile {
     pub(crate) text: String,
 }
 
-/// The answer of [`run`] to other arguments.
-const USAGE: &str = "usage: cargo xtask tidy [--lower | --prose [PATH..]]";
-
-/// Runs every rule; an error when one is broken. With `--prose` it lists the comments that are counted, with `--lower`
-/// it writes their counts.
+/// Runs every rule, and returns an error if one is broken.
 pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
-    let files = repository_files(root)?;
-    let allowed = files.iter().find(|file| file.path == prose::ALLOWED).map_or("", |file| &file.text);
-    match args {
-        [] => {}
-        [flag, paths @ ..] if flag == "--prose" => {
-            prose::list(&files, paths).iter().for_each(|mark| println!("{mark}"));
-            return Ok(());
-        }
-        [flag] if flag == "--lower" => {
-            let text = prose::lower(&files, allowed)?;
-            return std::fs::write(root.join(prose::ALLOWED), text)
-                .map_err(|error| format!("{}: {error}", prose::ALLOWED));
-        }
-        _ => return Err(USAGE.to_owned()),
+    if !args.is_empty() {
+        return Err("usage: cargo xtask tidy".to_owned());
     }
+    let files = repository_files(root)?;
     let mut findings = layers::check(&cargo_metadata(root)?)?;
     for file in &files {
         findings.extend(lengths::check(file));
@@ -74,7 +58,6 @@ pub(crate) fn run(root: &Path, args: &[String]) -> Result<(), String> {
     }
     findings.extend(cycles::check(&files));
     findings.extend(manifests::silent_tests(&files));
-    findings.extend(prose::check(&files, allowed));
     findings.extend(docs::check(&files, &|path| root.join(path).exists()));
     if let Err(stale) = crate::codegen::run(root, true) {
         findings

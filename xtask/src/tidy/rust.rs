@@ -1,4 +1,4 @@
-//! Just enough Rust for tidy: source with comments and literals blanked out, the comments alone, functions with their
+//! Just enough Rust for tidy: source with comments and literals blanked out, functions with their
 //! lines, test regions.
 //!
 //! Not a parser: it knows strings, raw strings, chars against lifetimes, nested comments and braces, which is all that
@@ -21,21 +21,6 @@ pub(super) fn blank(text: &str) -> String {
         }
     }
     String::from_utf8_lossy(&out).into_owned()
-}
-
-/// The comments that begin with `//`, each with its line, from 1. Markers in literals are none.
-pub(super) fn line_comments(text: &str) -> Vec<(usize, &str)> {
-    let bytes = text.as_bytes();
-    let (mut found, mut at, mut line) = (Vec::new(), 0, 1);
-    while at < bytes.len() {
-        let end = literal_end(bytes, at).max(at + 1);
-        if bytes[at..].starts_with(b"//") {
-            found.push((line, &text[at..end]));
-        }
-        line += newlines(&bytes[at..end]);
-        at = end;
-    }
-    found
 }
 
 /// Where the comment or literal that starts at `at` ends, or `at` when none starts there.
@@ -177,7 +162,7 @@ pub(super) fn test_regions(blanked: &str) -> Vec<(usize, usize)> {
 
 #[cfg(test)]
 mod tests {
-    use super::{blank, functions, line_comments, test_regions};
+    use super::{blank, functions, test_regions};
 
     #[test]
     fn comments_and_literals_are_blanked_and_lines_kept() {
@@ -187,12 +172,6 @@ mod tests {
         assert!(!got.contains('x') && !got.contains('z') && !got.contains("\\"), "{got}");
         assert_eq!(got.matches('{').count(), 1, "{got}");
         assert!(got.contains("fn f<'a>() {}"), "{got}");
-    }
-
-    #[test]
-    fn comments_have_their_lines_and_literals_hold_none() {
-        let text = "//! A.\nlet s = \"// no\n\"; // b\n/* // no */ let q = '\"'; // c\n";
-        assert_eq!(line_comments(text), [(1, "//! A."), (3, "// b"), (4, "// c")]);
     }
 
     #[test]
