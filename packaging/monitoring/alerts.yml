@@ -8,48 +8,48 @@ groups:
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} does not answer"
-          description: Look at `systemctl status thalweg` and `journalctl -u thalweg` there.
+          summary: "{{ $labels.instance }} is not responding"
+          description: Check `systemctl status thalweg` and `journalctl -u thalweg` on that host.
       - alert: ThalwegPartitionsOffline
         expr: max(kafka_controller_kafkacontroller_offlinepartitionscount) > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $value }} partitions have no leader: nobody can write to them or read them"
-          description: All nodes that have their records are down. Bring one of them back.
+          summary: "{{ $value }} partitions are offline: they have no leader, so clients cannot produce or consume"
+          description: All nodes that store the records of these partitions are down. Restart one of them.
       - alert: ThalwegNoActiveController
         expr: sum(kafka_controller_kafkacontroller_activecontrollercount) == 0
         for: 1m
         labels: {severity: critical}
         annotations:
           summary: No controller is active, so topics and leaders cannot change
-          description: A majority of the nodes in controller.quorum.voters has to run and reach each other.
+          description: A majority of the nodes in controller.quorum.voters must be running and able to reach each other.
       - alert: ThalwegAcksAllRefused
         expr: kafka_server_replicamanager_underminisrpartitioncount > 0
         for: 1m
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses acks=all for {{ $value }} partitions: too few replicas are in sync"
-          description: Look for a node that is down or slow.
+          summary: "{{ $labels.instance }} rejects acks=all for {{ $value }} partitions: too few replicas are in sync"
+          description: Check for a node that is down or slow.
       - alert: ThalwegLogDirOffline
         expr: kafka_log_logmanager_offlinelogdirectorycount > 0
         labels: {severity: critical}
         annotations:
-          summary: "A disk of {{ $labels.instance }} has failed"
-          description: The node's log names the folder and the error. It serves what is on its other disks.
+          summary: "A disk on {{ $labels.instance }} has failed"
+          description: Check the node's log for the directory and the error. The node still serves its other disks.
       - alert: ThalwegDiskFull
         expr: thalweg_full_log_dirs > 0
         labels: {severity: critical}
         annotations:
-          summary: "{{ $labels.instance }} refuses producers: a disk is nearly full"
-          description: Shorten the retention of the largest topics, delete some, or give the disk more room.
+          summary: "{{ $labels.instance }} rejects produce requests: a disk is nearly full"
+          description: Reduce the retention of the largest topics, delete topics, or add disk space.
       - alert: ThalwegUnderReplicated
         expr: kafka_server_replicamanager_underreplicatedpartitions > 0
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "{{ $value }} partitions led by {{ $labels.instance }} have lacked a replica for 10 minutes"
-          description: Look for a node that is down or slow.
+          summary: "{{ $value }} partitions led by {{ $labels.instance }} have been under-replicated for 10 minutes"
+          description: Check for a node that is down or slow.
       - alert: ThalwegGroupStuck
         expr: >
           sum by (consumergroup, topic) (kafka_consumergroup_lag_sum) > 0
@@ -58,15 +58,15 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: "Group {{ $labels.consumergroup }} has {{ $value }} records of {{ $labels.topic }} to read and reads none"
-          description: "`thalweg group describe GROUP --why` shows which partitions stand still, and whose they are."
+          summary: "Group {{ $labels.consumergroup }} is stalled on {{ $labels.topic }} (lag: {{ $value }} records)"
+          description: "`thalweg group describe GROUP --why` shows the stalled partitions and their consumers."
       - alert: ThalwegSlowDisk
         expr: histogram_quantile(0.99, sum by (instance, le) (rate(thalweg_commit_seconds_bucket[5m]))) > 0.5
         for: 10m
         labels: {severity: warning}
         annotations:
-          summary: "Syncing the disk of {{ $labels.instance }} takes {{ $value | humanizeDuration }}"
-          description: Every acks=all waits for it. Look for another program that writes to the same disk.
+          summary: "p99 disk sync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
+          description: Every acks=all write waits for a disk sync. Check for another process writing to the same disk.
       - alert: ThalwegServiceRestarting
         expr: increase(thalweg_service_restarts_total[10m]) > 2
         labels: {severity: warning}
@@ -78,5 +78,5 @@ groups:
         for: 10m
         labels: {severity: info}
         annotations:
-          summary: "{{ $value }} series of topics and groups on {{ $labels.instance }} are not shown"
+          summary: "{{ $value }} topic and group series are omitted from the metrics of {{ $labels.instance }}"
           description: Raise thalweg.metrics.series.max.

@@ -24,14 +24,14 @@ const PAGES: [&str; 15] = [
     "http.md",
     "shares.md",
     "configure.md",
-    "rights.md",
+    "acls.md",
     "service.md",
     "monitor.md",
     "disk-full.md",
     "backup.md",
     "upgrade.md",
     "troubleshoot.md",
-    "move.md",
+    "migrate-node.md",
 ];
 /// The reader is a super user, so that the pages on rights can be followed.
 pub(super) const AUTHORIZER: [&str; 2] =
