@@ -20,7 +20,7 @@ pub(crate) fn check_named(named: usize) -> Result<(), ProtocolError> {
     if named <= NAMED_MAX {
         return Ok(());
     }
-    Err(format!("a request names {named} topics or partitions, {NAMED_MAX} are the limit").into())
+    Err(format!("request contains {named} topics or partitions; the limit is {NAMED_MAX}").into())
 }
 
 /// Lets the controller decide on a request, and answers with what it says.

@@ -120,7 +120,7 @@ impl Authentication {
         if following.wanted != wanted {
             following.wanted = wanted;
             if let Err(why) = self.follow(&mut following) {
-                tracing::error!(%why, "the changed settings of TLS and the login cannot be followed");
+                tracing::error!(%why, "failed to apply the updated TLS and authentication settings");
             }
         }
     }
@@ -131,16 +131,15 @@ impl Authentication {
         following.has_begun |= following.is_done;
         self.is_closed.store(!following.has_begun, Ordering::Release);
         self.take(papers?);
-        tracing::info!("new connections follow the changed settings of TLS and the login");
+        tracing::info!("applied the updated TLS and authentication settings to new connections");
         Ok(())
     }
 
     /// Why nobody is let in on a listener, if so.
     pub fn closed(&self, listener: &str) -> Option<&'static str> {
         let is_open = || self.config.protocol_of(listener) == SecurityProtocol::Plaintext;
-        (self.is_closed.load(Ordering::Acquire) && !is_open()).then_some(
-            "the settings of TLS and the login that were changed while the node ran cannot be followed: see its log",
-        )
+        (self.is_closed.load(Ordering::Acquire) && !is_open())
+            .then_some("failed to apply the dynamically updated TLS and authentication settings; see the node's log")
     }
 
     /// Whether changed configs of this broker could be followed.
@@ -299,7 +298,7 @@ fn listener_login(config: &NodeConfig, listener: &Listener) -> Result<ListenerLo
             mechanisms.insert(mechanism, users(config, name, mechanism)?);
         }
         if mechanisms.is_empty() {
-            return Err("sasl.enabled.mechanisms names none, so nobody could log in".into());
+            return Err("sasl.enabled.mechanisms is empty, so no client could authenticate".into());
         }
     }
     Ok(ListenerLogin { tls, rules, mechanisms })
@@ -315,12 +314,16 @@ fn users(config: &NodeConfig, listener: &str, mechanism: Mechanism) -> Result<Us
         })?;
         let module = login_module(jaas).map_err(|why| format!("sasl.jaas.config: {why}"))?;
         if module.simple_class() != "PlainLoginModule" {
-            return Err(format!("sasl.jaas.config of PLAIN names {}, and not PlainLoginModule", module.class).into());
+            return Err(format!(
+                "sasl.jaas.config for PLAIN specifies {}, and not the required PlainLoginModule",
+                module.class
+            )
+            .into());
         }
         passwords = module.users().map(|(user, password)| (user.to_owned(), Secret::new(password))).collect();
         // S37: as such a user somebody would be taken for everybody.
         if let Some(odd) = passwords.keys().find(|user| ["", "*", "ANONYMOUS"].contains(&user.as_str())) {
-            return Err(format!("sasl.jaas.config has a user `{odd}`, a name that stands for others").into());
+            return Err(format!("sasl.jaas.config defines user `{odd}`, which is a reserved name").into());
         }
     }
     let provider = match mechanism {
@@ -359,7 +362,7 @@ fn to_others(
     };
     ClientSecurity::read(&value).map_err(|why| {
         let why = why.replace("sasl.mechanism:", &format!("{mechanism}:"));
-        format!("connections to other nodes' listener {listener}: {why}").into()
+        format!("invalid settings for connecting to other nodes on listener {listener}: {why}").into()
     })
 }
 
@@ -419,7 +422,7 @@ impl Accounts for KnownUsers<'_> {
     }
 
     fn bearer(&self, token: &str) -> Result<BearerToken, AuthError> {
-        let provider = self.users().provider.as_ref().ok_or("the listener takes no tokens")?;
+        let provider = self.users().provider.as_ref().ok_or("the listener does not accept bearer tokens")?;
         provider.check(token, self.now_ms)
     }
 

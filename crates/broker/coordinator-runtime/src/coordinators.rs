@@ -138,7 +138,7 @@ impl<M: Hosted> Coordinator<M> {
     ) -> Result<Answer<M>, Refusal> {
         let host = self.hosts.read().get(&index).cloned();
         let host = host.ok_or_else(|| {
-            Refusal::new(ErrorCode::NotCoordinator, format!("this node does not lead {}-{index}", M::TOPIC))
+            Refusal::new(ErrorCode::NotCoordinator, format!("this node is not the leader of {}-{index}", M::TOPIC))
         })?;
         let answer = host.ask(self.now(), check, decide, told)?;
         self.outbox.driver().wake_by(host.next_deadline());

@@ -91,10 +91,10 @@ impl Coordinators {
         let block = self.context.controller.ask_wherever(0, &request, CONTROLLER_TIMEOUT).await;
         let block = block.map_err(|refusal| later(refusal.message))?;
         if let Some(code) = ErrorCode::from_code(block.error_code).filter(|code| *code != ErrorCode::None) {
-            return Err(later(format!("the controller gives no producer ids: {code:?}").into()));
+            return Err(later(format!("the controller failed to allocate producer IDs: {code:?}").into()));
         }
         let first = block.producer_id_start;
         let id = self.producer_ids.refill(first..first + i64::from(block.producer_id_len));
-        id.ok_or_else(|| later("an empty block of producer ids was allocated".into()))
+        id.ok_or_else(|| later("the controller allocated an empty block of producer IDs".into()))
     }
 }

@@ -130,7 +130,10 @@ impl Shares {
         let limits = self.settings(&coordinators.context.image(), &held.key.group).limits;
         let is_dying = held.with(coordinators, |share| (!share.dying(&limits).is_empty(), false));
         if !matches!(is_dying, Ok(Some(true))) && !self.sessions().has_group(&held.key.group) {
-            self.forget(held, &Refusal::new(ErrorCode::UnknownTopicOrPartition, "the group has no member here"));
+            self.forget(
+                held,
+                &Refusal::new(ErrorCode::UnknownTopicOrPartition, "the group has no members on this broker"),
+            );
         }
     }
 
@@ -141,7 +144,7 @@ impl Shares {
             if let Some(target) = self.settings(image, group).letters
                 && let Some(why) = dead_letters::refusal(&self.config, image, &target.topic)
             {
-                tracing::warn!(%group, topic = %target.topic, "the group's dead letters will be lost: {why}");
+                tracing::warn!(%group, topic = %target.topic, "the group's dead-letter records will be lost: {why}");
             }
         }
         let is_off = changes.features && image.feature(metadata::SHARE_VERSION) == 0;
@@ -176,8 +179,8 @@ impl Shares {
 
 fn not_leader(leader: NodeId) -> Refusal {
     let why = match leader {
-        NodeId::NONE => "this node does not lead the partition any more".to_owned(),
-        leader => format!("node {leader} leads the partition"),
+        NodeId::NONE => "this node is not the partition leader any more".to_owned(),
+        leader => format!("node {leader} is the partition leader"),
     };
     Refusal::new(ErrorCode::NotLeaderOrFollower, why)
 }

@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 pub struct Halt(OnceLock<String>);
 
 /// Halts the node when a panic unwinds past it.
-#[must_use = "it guards only while it is held"]
+#[must_use = "the guard is only active while it is held"]
 pub struct Vital<'h> {
     halt: &'h Halt,
     part: &'h str,
@@ -37,7 +37,10 @@ impl Halt {
 impl Drop for Vital<'_> {
     fn drop(&mut self) {
         if std::thread::panicking() {
-            self.halt.set(format!("{} has panicked, so the node ends; the panic's message says why", self.part));
+            self.halt.set(format!(
+                "{} panicked, so the node is shutting down; see the panic message for the cause",
+                self.part
+            ));
         }
     }
 }

@@ -69,7 +69,7 @@ fn clean(
     };
     match carry_out(manager, at, partition, &plan, thread) {
         Err(error) if partition.has_left(&plan) && may_come_of_leaving(&error) => {
-            tracing::debug!(partition = %partition.tp, %error, "a cleaning is given up");
+            tracing::debug!(partition = %partition.tp, %error, "log cleaning aborted");
             Ok(CleaningTally::default())
         }
         cleaned => cleaned,

@@ -365,8 +365,8 @@ fn resolve(config: &NodeConfig, image: &MetadataImage, topic: &str) -> (TopicCon
     let node = |name: &str| manager.get(name).or_else(|| all.get(name)).or_else(|| config.set.get(name)).cloned();
     let mut resolved = TopicConfig::resolve(&node, &own).unwrap_or_else(|why| {
         // Values are checked before they are accepted, so this can only be a value of another version of Kafka.
-        tracing::error!(topic, %why, "the topic's configs cannot be read: its defaults apply");
-        TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("defaults are sound")
+        tracing::error!(topic, %why, "topic configs cannot be read: using the defaults");
+        TopicConfig::resolve(&|_| None, &BTreeMap::new()).expect("the default configs are valid")
     });
     if metadata::is_internal_topic(topic) || topic == remote_log::METADATA_TOPIC {
         // Clients build on the offsets that a group has committed, so a crash must not take them back. Segments are

@@ -48,7 +48,7 @@ impl ReplicaManager {
             let why = format!("node {} has no replica of this partition", self.context.node_id);
             return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, why));
         }
-        Err(Refusal::new(ErrorCode::KafkaStorageError, "the partition's log could not be opened: see the node's log"))
+        Err(Refusal::new(ErrorCode::KafkaStorageError, "failed to open the partition's log; see the node's log"))
     }
 
     /// Waits for `signal` until `deadline`; false when the deadline came first.

@@ -231,7 +231,7 @@ impl Partitions {
             Ok(None) => self.want_move(key, &turn.partition, from),
             Err(error) => {
                 let partition = &turn.partition.tp;
-                tracing::error!(%partition, %error, "the replica stays in its log dir: the copy has failed");
+                tracing::error!(%partition, %error, "failed to copy the replica; it stays in its current log dir");
                 self.moves.end(key, to);
                 if let LogError::Disk(error) = &error {
                     self.dirs[to].fail(error);
@@ -257,7 +257,7 @@ impl Partitions {
             let handle = &self.dirs[left.dir];
             let is_its = matches!(owner(handle.dir.disk().as_ref(), &left.path, id), Ok(Owner::Asked));
             if let Err(error) = handle.dir.disk().remove_dir_all(&left.path) {
-                tracing::warn!(path = %left.path.display(), %error, "the copy of a log cannot be removed");
+                tracing::warn!(path = %left.path.display(), %error, "failed to delete a future replica's log");
             }
             if is_its {
                 self.want_move((id, left.tp.partition.0), &partition, left.dir);
@@ -269,7 +269,7 @@ impl Partitions {
 fn discard(copy: Log) {
     let folder = copy.folder().path();
     if let Err(error) = copy.discard() {
-        tracing::warn!(folder = %folder.display(), %error, "the copy of a log cannot be removed");
+        tracing::warn!(folder = %folder.display(), %error, "failed to delete a future replica's log");
     }
 }
 
@@ -426,10 +426,10 @@ impl Turn<'_> {
         if let Some(path) = put_away {
             old.deletions.add(Deletion::of_folder(path, files, delay_ms));
             if let Err(error) = partition_log::unmark_moved(handle.dir.disk().as_ref(), &handle.dir.folder(tp).path()) {
-                tracing::warn!(partition = %tp, %error, "the mark of a move cannot be removed");
+                tracing::warn!(partition = %tp, %error, "failed to delete the replica move marker");
             }
         }
-        tracing::info!(partition = %tp, dir = %handle.dir.path().display(), "the replica has moved to this log dir");
+        tracing::info!(partition = %tp, dir = %handle.dir.path().display(), "moved the replica to a new log dir");
         Ok(())
     }
 }

@@ -127,7 +127,7 @@ impl Partitions {
         let done = self.dirs.iter().zip(dirs).map(|(handle, new)| {
             let synced = if new.beside.is_empty() { Ok(()) } else { sync(handle, new) };
             let told = synced.inspect_err(|error| {
-                tracing::error!(dir = %handle.dir.path().display(), %error, "new partitions cannot be made");
+                tracing::error!(dir = %handle.dir.path().display(), %error, "failed to create new partitions");
                 handle.fail(error);
             });
             told.is_ok()
@@ -154,7 +154,7 @@ impl Partitions {
             Some(((log, has_id), found)) => (found.dir, log, !has_id),
             None => {
                 if let Some(found) = &found {
-                    self.put_aside(tp, found.dir, "belongs to another topic of this name")?;
+                    self.put_aside(tp, found.dir, "belongs to a different topic with the same name")?;
                 }
                 match self.choose_dir(missing, counts) {
                     Ok(at) => {
@@ -188,7 +188,7 @@ impl Partitions {
     fn make(&self, tp: &TopicPartition, dir: usize, config: Arc<LogConfig>) -> Result<Log, LogError> {
         let handle = &self.dirs[dir];
         if handle.dir.has_folder(tp)? {
-            self.put_aside(tp, dir, "belongs to another topic of this name")?;
+            self.put_aside(tp, dir, "belongs to a different topic with the same name")?;
         }
         handle.forget_gone(tp)?;
         let folder = handle.dir.folder(tp);

@@ -221,7 +221,9 @@ impl State {
         // A log knows no epoch of records that retention has taken.
         let epoch_there = self.log.epochs().epoch_of(Offset(end.0 - 1)).unwrap_or(epoch);
         if self.replica.leader().1 != epoch && (epoch_there != epoch || end > self.log.log_end()) {
-            let why = format!("another leader has taken over since epoch {epoch}, without the records before {end}");
+            let why = format!(
+                "the leader changed after epoch {epoch}, and the new leader lacks the records before offset {end}"
+            );
             return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, why));
         }
         if self.replica.high_watermark() >= end {

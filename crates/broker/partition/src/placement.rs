@@ -129,7 +129,7 @@ impl Partitions {
     pub(super) fn choose_dir(&self, missing: &Missing<'_>, counts: &[usize]) -> Result<usize, Away> {
         self.own_dir(missing, counts).or_else(|away| {
             let at = self.emptiest_dir(counts).filter(|_| self.may_copy_anew(missing.registration)).ok_or(away)?;
-            tracing::info!(partition = %missing.tp, "the log dir of this replica is gone: it is copied from its leader");
+            tracing::info!(partition = %missing.tp, "the replica's log dir is gone; replicating it again from the leader");
             // Also where the metadata names this one: they may be about to hear that the replica is lost.
             self.dirs[at].dir.meta().directory_id.into_iter().for_each(|id| self.assign(missing, id));
             Ok(at)

@@ -63,7 +63,7 @@ impl Partitions {
         let threads = threads.and_then(|threads| threads.parse().ok()).unwrap_or(1_usize).max(1);
         let unclean = lanes.iter().flatten().filter(|left| !left.found.clean).count();
         if unclean > 0 {
-            tracing::info!(logs = unclean, threads, "recovering logs that were not closed");
+            tracing::info!(logs = unclean, threads, "recovering logs after an unclean shutdown");
             self.ahead.progress.found(unclean);
         }
         let next: Vec<AtomicUsize> = lanes.iter().map(|_| AtomicUsize::new(0)).collect();
@@ -135,7 +135,7 @@ impl Partitions {
         let options = LogOptions { folder, config: Arc::clone(config), recovery_point, log_start, compacted_to, clean };
         let (mut log, recovery) = Log::open_watched(disk, options, self.ahead.progress.as_ref())?;
         if recovery.truncated_bytes > 0 {
-            tracing::warn!(partition = %tp, bytes = recovery.truncated_bytes, "cut a torn tail that was never synced");
+            tracing::warn!(partition = %tp, bytes = recovery.truncated_bytes, "truncated an incomplete, unsynced write at the end of the log");
         }
         log.release_files();
         Ok(Some((log, has_id, recovery)))

@@ -47,7 +47,7 @@ impl Partitions {
     /// Lets a partition go that others have now, and renames its folder for removal.
     pub(super) fn remove_partition(&self, id: Uuid, index: i32, renamed: &mut Renamed) {
         let Some(partition) = self.by_id.write().remove(&(id, index)) else { return };
-        tracing::info!(partition = %partition.tp, "this node has the partition no more: it was reassigned");
+        tracing::info!(partition = %partition.tp, "removing the partition from this node after reassignment");
         let (files, delay_ms) = partition.delete();
         self.put_away(&partition.tp, partition.dir(), files, delay_ms, renamed);
         let handle = &self.dirs[partition.dir()];
@@ -83,7 +83,7 @@ impl Partitions {
     pub(super) fn sync_renamed(&self, renamed: Renamed) {
         for handle in renamed.dirs.into_iter().map(|dir| &self.dirs[dir]) {
             if let Err(error) = sync_names(handle) {
-                tracing::error!(dir = %handle.dir.path().display(), %error, "renamed folders may be back after a crash");
+                tracing::error!(dir = %handle.dir.path().display(), %error, "failed to sync directory renames; a crash may undo them");
             }
         }
     }
@@ -96,7 +96,7 @@ impl Partitions {
 
     fn rename_stray(&self, tp: &TopicPartition, dir: usize, why: &str, renamed: &mut Renamed) -> Result<(), LogError> {
         let path = self.rename(tp, dir, "stray", renamed)?;
-        tracing::warn!(partition = %tp, folder = %path.display(), why, "put a folder aside");
+        tracing::warn!(partition = %tp, folder = %path.display(), why, "renamed a stray partition directory");
         Ok(())
     }
 
@@ -106,8 +106,8 @@ impl Partitions {
         let mut renamed = Renamed::default();
         let twins = std::mem::take(&mut *self.twins.lock());
         for (tp, found) in std::mem::take(&mut *self.found.lock()).into_iter().chain(twins) {
-            if let Err(error) = self.rename_stray(&tp, found.dir, "no topic owns it", &mut renamed) {
-                tracing::error!(partition = %tp, %error, "a folder that no topic owns cannot be put aside");
+            if let Err(error) = self.rename_stray(&tp, found.dir, "it does not belong to any topic", &mut renamed) {
+                tracing::error!(partition = %tp, %error, "stray partition directory cannot be put aside (renamed)");
             }
         }
         self.sync_renamed(renamed);

@@ -131,10 +131,10 @@ impl Work {
             match self.remove_orphans().await {
                 Ok(0) => {}
                 Ok(objects) => {
-                    tracing::warn!(objects, "objects of deleted copies were left in tiered storage, and are removed")
+                    tracing::warn!(objects, "removed orphaned objects of deleted segments from tiered storage")
                 }
                 Err(why) => {
-                    tracing::warn!(%why, "tiered storage could not be searched for what deleted copies have left")
+                    tracing::warn!(%why, "failed to scan tiered storage for orphaned objects of deleted segments")
                 }
             }
         }

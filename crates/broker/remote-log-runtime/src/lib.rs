@@ -87,7 +87,7 @@ impl RemoteLogManager {
             Some(objects) => Store::over(objects, settings),
             None => Store::open(settings),
         });
-        let store = store.map_err(|why| format!("tiered storage cannot be used: {why}"))?;
+        let store = store.map_err(|why| format!("failed to initialize tiered storage: {why}"))?;
         let store = Arc::new(store);
         let reads_max = usize::try_from(config.number("remote.log.reader.max.pending.tasks")).unwrap_or(1);
         Ok(Some(Arc::new(RemoteLogManager {

@@ -130,7 +130,7 @@ pub(super) async fn follow(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogMan
     let mut ends: BTreeMap<i32, i64> = BTreeMap::new();
     loop {
         if let Err(error) = assign(&manager, &tiers, &client, &mut consumer, count, &mut ends).await {
-            tracing::warn!(%error, "{METADATA_TOPIC} cannot be read, and is tried again");
+            tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
             tokio::time::sleep(REST).await;
         }
         if consumer.is_idle() {
@@ -140,7 +140,7 @@ pub(super) async fn follow(manager: Arc<ReplicaManager>, tiers: Arc<RemoteLogMan
         match tokio::time::timeout(LOOK, consumer.poll()).await {
             Ok(Ok(polled)) => polled.iter().for_each(|records| take(&manager, &tiers, records)),
             Ok(Err(error)) => {
-                tracing::warn!(%error, "{METADATA_TOPIC} cannot be read, and is tried again");
+                tracing::warn!(%error, "failed to read {METADATA_TOPIC}; retrying");
                 tokio::time::sleep(REST).await;
             }
             Err(_nothing_new) => {}
@@ -214,7 +214,7 @@ fn take(manager: &ReplicaManager, tiers: &RemoteLogManager, records: &client::Pa
         ControlFlow::Continue(())
     });
     if let Err(error) = read {
-        tracing::error!(%error, "records of {METADATA_TOPIC} are passed over");
+        tracing::error!(%error, "skipped unreadable records in {METADATA_TOPIC}");
     }
     for key in changed {
         if let Some(partition) = manager.partitions.get(key.0, key.1) {

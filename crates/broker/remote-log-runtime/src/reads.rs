@@ -84,8 +84,9 @@ pub fn begin(
     tiers: Option<&Arc<RemoteLogManager>>,
     wanted: Wanted,
 ) -> Result<Reading<TieredRecords>, Refusal> {
-    let off =
-        || Refusal::new(ErrorCode::KafkaStorageError, "the records are in tiered storage, which is off on this node");
+    let off = || {
+        Refusal::new(ErrorCode::KafkaStorageError, "the records are in tiered storage, which is disabled on this node")
+    };
     let tiers = Arc::clone(tiers.ok_or_else(off)?);
     let key = manager.context.key_of(&wanted.partition.tp)?;
     let limit = broker_config(&manager.context.config, &manager.context.quorum.borrowed_image(), READ_LIMIT);
@@ -135,7 +136,7 @@ impl RemoteLogManager {
         &self,
         reading: impl Future<Output = Result<T, Refusal>> + Send + 'static,
     ) -> Result<Reading<T>, Refusal> {
-        let runtime = self.reads.get().ok_or_else(|| busy("tiered storage is not read yet"))?;
+        let runtime = self.reads.get().ok_or_else(|| busy("tiered storage is not ready for reads yet"))?;
         let permit = Arc::clone(&self.reads_max).try_acquire_owned();
         let permit =
             permit.map_err(|_| busy("remote.log.reader.max.pending.tasks reads of tiered storage wait already"))?;

@@ -51,9 +51,9 @@ impl RemoteLogManager {
             let state = tiers.state_after(&copied).await;
             state.map_err(|fault| Refusal::new(ErrorCode::KafkaStorageError, fault.to_string()))
         })?;
-        reading
-            .await
-            .map_err(|_| Refusal::new(ErrorCode::UnknownServerError, "a read of tiered storage broke an invariant"))?
+        reading.await.map_err(|_| {
+            Refusal::new(ErrorCode::UnknownServerError, "internal error: a tiered storage read broke an invariant")
+        })?
     }
 
     /// Where a log begins that has these epochs, and whose records before `end` are all in tiered storage.

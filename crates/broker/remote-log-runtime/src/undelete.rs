@@ -28,7 +28,7 @@ impl Work {
         });
         let Some((old, copies)) = found else { return Ok(true) };
         if *old.topic != *partition.tp.topic {
-            tracing::error!(partition = %partition.tp, was = %old.topic, "a topic can only bring one of its own name back");
+            tracing::error!(partition = %partition.tp, was = %old.topic, "a deleted topic can only be restored under its original name");
             return Ok(false);
         }
         let new = self.place(key, partition);

@@ -95,7 +95,7 @@ async fn open(manager: &ReplicaManager, cluster: &OwnCluster) -> (Client, Metada
             Err(error) => {
                 let why = error.to_string();
                 if manager.context.is_ready() && why != told {
-                    tracing::warn!(%why, "tiered storage waits for {}", remote_log::METADATA_TOPIC);
+                    tracing::warn!(%why, "tiered storage is waiting for {}", remote_log::METADATA_TOPIC);
                     told = why;
                 }
                 tokio::time::sleep(RETRY).await;
@@ -198,10 +198,11 @@ impl Work {
         partition.restore(end, log_start, &state.epochs, &state.producers).map_err(|refusal| refusal.to_string())?;
         match comes_back {
             true => {
-                tracing::info!(partition = %partition.tp, %log_start, %end, "the records of the deleted topic are back")
+                tracing::info!(partition = %partition.tp, %log_start, %end, "restored the deleted topic's records")
             }
             false => {
-                tracing::warn!(partition = %partition.tp, %log_start, %end, "the disk was empty: the log goes on after tiered storage, and what was not copied is lost");
+                tracing::warn!(partition = %partition.tp, %log_start, %end, "the local disk was empty; resuming the log after tiered storage. Records that were not uploaded \
+                     are lost");
             }
         }
         Ok(())
@@ -226,7 +227,7 @@ impl Work {
             // On disk first: after a crash the log must not begin with records that are gone.
             let kept = self.manager.log_dirs[partition.dir()].flusher.want_log_starts().await;
             if kept != Ok(true) || partition.log_start_offset() < plan.log_start {
-                return Err(format!("the log start cannot be moved to {}", plan.log_start).into());
+                return Err(format!("failed to advance the log start offset to {}", plan.log_start).into());
             }
             tracing::info!(partition = %partition.tp, log_start = %plan.log_start, "old records are deleted from all tiers");
             return Ok(true);
@@ -260,7 +261,7 @@ impl Work {
             max_timestamp: segment.max_timestamp,
             changed: now,
             epochs: local.lineage.between(segment.first, segment.last),
-            bytes: u32::try_from(segment.bytes).map_err(|_| "a segment of more than 4 GiB cannot be copied")?,
+            bytes: u32::try_from(segment.bytes).map_err(|_| "cannot upload a segment larger than 4 GiB")?,
             custom_metadata: None,
             state: SegmentState::CopyStarted,
             has_aborted: indexes.aborted.is_some(),
@@ -272,7 +273,7 @@ impl Work {
             // The objects that it leaves go now, or with a later look.
             return Err(match self.delete(place, copy.id).await {
                 Ok(()) => fault.to_string().into(),
-                Err(also) => format!("{fault}; and its objects stay for now: {also}").into(),
+                Err(also) => format!("{fault}; deleting the segment's objects also failed: {also}").into(),
             });
         }
         let (id, state) = (copy.id, SegmentState::CopyFinished);
@@ -287,12 +288,12 @@ impl Work {
         if !self.tiers.has_copy(place, id) {
             // Its objects would stay for good: the record of their deletion is there already.
             self.tiers.store.delete(place, &copy).await.map_err(|fault| fault.to_string())?;
-            return Err("another node has given the copy up meanwhile".into());
+            return Err("another node abandoned this segment upload while it was in progress".into());
         }
         let metrics = &self.manager.context.metrics.tiers;
         metrics.copied_segments.add(1);
         metrics.copied_bytes.add(segment.bytes);
-        tracing::debug!(partition = %partition.tp, first = %segment.first, last = %segment.last, bytes = segment.bytes, "a segment is copied to tiered storage");
+        tracing::debug!(partition = %partition.tp, first = %segment.first, last = %segment.last, bytes = segment.bytes, "uploaded a segment to tiered storage");
         Ok(true)
     }
 

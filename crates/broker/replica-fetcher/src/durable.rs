@@ -84,7 +84,7 @@ pub(super) async fn wait(deps: &Dependencies, partitions: &[Arc<Partition>], syn
         let told = tokio::time::timeout(COMMIT_PATIENCE, signal.notified()).await;
         partitions.iter().for_each(|partition| partition.forget(&signal));
         if told.is_err() {
-            tracing::warn!("a commit of copied records takes more than 5 s");
+            tracing::warn!("flushing replicated records to disk is taking more than 5 s");
         }
     }
 }

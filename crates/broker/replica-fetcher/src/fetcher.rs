@@ -128,7 +128,7 @@ impl Fetcher {
 
     pub(super) async fn run(mut self) {
         let deps = Arc::clone(&self.deps);
-        let _vital = deps.context.halt.on_panic("a copier of replicas");
+        let _vital = deps.context.halt.on_panic("a replica fetcher");
         loop {
             self.take_changes();
             self.finish_commits().await;
@@ -254,7 +254,7 @@ impl Fetcher {
         match answered {
             Ok(Ok(())) => {}
             Ok(Err(code)) => {
-                tracing::debug!(leader = %self.leader, ?code, "a fetch session with a leader ended");
+                tracing::debug!(leader = %self.leader, ?code, "fetch session with the leader ended");
                 return false;
             }
             Err(PeerError::Gone | PeerError::Broken(_) | PeerError::Silent) => return false,
@@ -455,13 +455,14 @@ fn throttled(deps: &Dependencies, partition: &Partition) -> Option<Duration> {
 /// Asks the leader to answer this follower's waiting fetch now. A nudge that fails only costs that wait.
 fn nudge(peers: &dyn Peers, leader: &Address, follower: &ReplicaState, timeout: Duration) {
     let request = FetchRequest { replica_state: follower.clone(), session_epoch: -1, ..FetchRequest::default() };
-    let request = Outbound::new(&request, FETCH_VERSION, timeout).expect("an empty Fetch fits its version");
+    let request =
+        Outbound::new(&request, FETCH_VERSION, timeout).expect("an empty Fetch request can always be encoded");
     peers.ask(leader, request, Box::new(drop));
 }
 
 fn tell(partition: &Partition, refusal: &Refusal) {
     // An answer that came after a change of leaders, or after the topic's deletion, is no fault.
     if !matches!(refusal.code, ErrorCode::NotLeaderOrFollower | ErrorCode::UnknownTopicOrPartition) {
-        tracing::error!(partition = %partition.tp, %refusal, "the partition cannot be copied");
+        tracing::error!(partition = %partition.tp, %refusal, "replica fetch failed");
     }
 }

@@ -52,7 +52,7 @@ impl InSync {
 
 /// Sends what is wished for, until it is dropped.
 pub(super) async fn run(deps: Arc<Dependencies>) {
-    let _vital = deps.context.halt.on_panic("the sender of ISR changes");
+    let _vital = deps.context.halt.on_panic("the ISR change sender");
     let in_sync = &deps.replicas.in_sync;
     loop {
         let wishes = std::mem::take(&mut *in_sync.wishes.lock());

@@ -237,7 +237,7 @@ impl Replica {
     pub fn check(&self, believed: LeaderEpoch) -> Result<(), Refusal> {
         self.check_epoch(believed)?;
         if !self.leads() {
-            let why = format!("node {} leads this partition, not {}", self.leader, self.node);
+            let why = format!("the partition leader is node {}, not node {}", self.leader, self.node);
             return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, why));
         }
         Ok(())
@@ -261,11 +261,11 @@ impl Replica {
     /// FENCED_LEADER_EPOCH, UNKNOWN_LEADER_EPOCH.
     pub fn check_epoch(&self, believed: LeaderEpoch) -> Result<(), Refusal> {
         if believed != LeaderEpoch::NONE && believed < self.leader_epoch {
-            let why = format!("epoch {believed} is over, this is epoch {}", self.leader_epoch);
+            let why = format!("leader epoch {believed} is older than the current epoch {}", self.leader_epoch);
             return Err(Refusal::new(ErrorCode::FencedLeaderEpoch, why));
         }
         if believed > self.leader_epoch {
-            let why = format!("epoch {believed} is newer than {}, the newest known", self.leader_epoch);
+            let why = format!("leader epoch {believed} is newer than the latest known epoch {}", self.leader_epoch);
             return Err(Refusal::new(ErrorCode::UnknownLeaderEpoch, why));
         }
         Ok(())
@@ -281,7 +281,7 @@ impl Replica {
         if in_sync >= least {
             return Ok(());
         }
-        let why = format!("{in_sync} replica(s) are in sync, min.insync.replicas asks for {least}");
+        let why = format!("{in_sync} replica(s) are in sync, but min.insync.replicas requires {least}");
         Err(Refusal::new(ErrorCode::NotEnoughReplicas, why))
     }
 

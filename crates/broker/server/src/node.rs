@@ -62,7 +62,7 @@ pub enum StartError {
     #[error(transparent)]
     Log(#[from] LogError),
     /// The controller refused this broker.
-    #[error("the controller refused this broker: {0}")]
+    #[error("the controller rejected this broker: {0}")]
     Refused(#[from] Refusal),
     /// A listener could not be bound.
     #[error("listener {listener} cannot listen on {address}: {source}")]
@@ -75,7 +75,7 @@ pub enum StartError {
         source: std::io::Error,
     },
     /// A thread or an event loop could not be made.
-    #[error("the node's threads cannot be started: {0}")]
+    #[error("failed to start the node's threads: {0}")]
     Threads(std::io::Error),
     /// The log dirs contradict each other or the configuration.
     #[error("{0}")]

@@ -46,7 +46,7 @@ impl Clusters {
         };
         let path = self.path.display();
         Err(Failure::said(format!(
-            "there is no cluster `{name}`: {path} {known}; a line of it is {name}=HOST:PORT,HOST:PORT"
+            "there is no cluster `{name}`: {path} {known}; to add it, write a line {name}=HOST:PORT,HOST:PORT"
         )))
     }
 

@@ -16,7 +16,7 @@ pub fn notify(state: &str) {
     if let Some(socket) = std::env::var_os("NOTIFY_SOCKET")
         && let Err(error) = send(&socket, state)
     {
-        tracing::warn!(%error, state, "systemd could not be told");
+        tracing::warn!(%error, state, "failed to notify systemd");
     }
 }
 

@@ -224,13 +224,13 @@ fn seconds() -> clap::builder::RangedU64ValueParser {
 pub fn name_and_value(text: &str) -> Result<(String, String), String> {
     match text.split_once('=') {
         Some((name, value)) if !name.trim().is_empty() => Ok((name.trim().to_owned(), value.to_owned())),
-        _ => Err(format!("`{text}` is not NAME=VALUE")),
+        _ => Err(format!("expected NAME=VALUE, got `{text}`")),
     }
 }
 
 /// `NAME=LEVEL`, of a feature.
 pub fn feature(text: &str) -> Result<(String, i16), String> {
     let (name, level) = name_and_value(text)?;
-    let level = level.trim().parse().map_err(|_| format!("the level of `{text}` is not a number"))?;
+    let level = level.trim().parse().map_err(|_| format!("the feature level in `{text}` is not a number"))?;
     Ok((name, level))
 }

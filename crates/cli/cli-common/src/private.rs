@@ -13,6 +13,6 @@ pub fn make_private_files() {
 /// also where the system hands cores to a program (core(5)), which a limit of 0 does not.
 pub fn leave_no_core() {
     if let Err(error) = setrlimit(Resource::Core, Rlimit { current: Some(1), maximum: Some(1) }) {
-        tracing::warn!(%error, "a crash may leave a core file with the node's keys and passwords");
+        tracing::warn!(%error, "failed to disable core dumps; a crash may write the node's keys and passwords to a core file");
     }
 }

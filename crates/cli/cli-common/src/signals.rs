@@ -13,7 +13,8 @@ pub struct Endings {
 impl Endings {
     /// Installs the signal handlers.
     pub fn new() -> Result<Endings, Failure> {
-        let hear = |kind| signal(kind).map_err(|error| Failure::said(format!("cannot wait for signals: {error}")));
+        let hear =
+            |kind| signal(kind).map_err(|error| Failure::said(format!("failed to install signal handlers: {error}")));
         Ok(Endings {
             terminate: hear(SignalKind::terminate())?,
             interrupt: hear(SignalKind::interrupt())?,

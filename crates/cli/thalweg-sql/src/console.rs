@@ -89,7 +89,7 @@ async fn answer(catalog: Catalog, client: Client, statement: &str) -> Result<(),
         | Outcome::Expect(_)
         | Outcome::DeleteTopic(_)
         | Outcome::Print { .. } => {
-            Err(said("the console answers SELECT, SHOW and DESCRIBE; `thalweg sql` runs all statements"))
+            Err(said("the console supports only SELECT, SHOW and DESCRIBE; use `thalweg sql` for other statements"))
         }
     }
 }

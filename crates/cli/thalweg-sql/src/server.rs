@@ -23,7 +23,7 @@ pub(crate) fn run_supervised(log: &LogOptions) -> Result<(), Failure> {
     let access = child.launch.access.clone();
     let node = Arc::new(Node { link: Arc::clone(&child.node), salt_seed: child.launch.salt_seed.clone() });
     let state_dir = child.launch.settings.get("thalweg.sql.state.dir");
-    let state_dir = state_dir.ok_or_else(|| Failure::said("the node has not named a state directory"))?;
+    let state_dir = state_dir.ok_or_else(|| Failure::said("the node did not provide a state directory"))?;
     let authorizer = access.acts_for_users.then(|| Arc::clone(&node) as Arc<dyn Authorizer>);
     let engine = Engine::start(access.cluster()?, Path::new(state_dir), authorizer)?;
     let mut services = Vec::new();

@@ -91,7 +91,7 @@ impl Shell {
             (false, true) => self.prompt().await.map(|()| End::Asked),
             (false, false) => {
                 let text = standard_input()
-                    .map_err(|error| Failure::said(format!("cannot read the standard input: {error}")))?;
+                    .map_err(|error| Failure::said(format!("failed to read standard input: {error}")))?;
                 self.run_all(&text).await.map(|()| End::OfStatements)
             }
         }
@@ -165,20 +165,20 @@ impl Shell {
                 show(format, &["Query", "State", "Writes", "Topic"], &rows)
             }
             Outcome::Steer { what, query } => {
-                let none = || Failure::said("no query is at work; SHOW QUERIES lists those of this program");
+                let none = || Failure::said("no query is running; SHOW QUERIES lists the queries of this process");
                 let steered = self.queries.as_mut().ok_or_else(none)?.steer(what, query.as_deref()).await?;
                 output::none(format, &format!("told {}", steered.join(", ")));
                 Ok(())
             }
             Outcome::ExplainQuery(id) => {
-                let none = || Failure::said("no query is at work; write EXPLAIN SELECT ..");
+                let none = || Failure::said("no query is running; use EXPLAIN SELECT ...");
                 output::line(self.queries.as_ref().ok_or_else(none)?.explain(&id)?)
             }
             Outcome::Print { topic, from_beginning, limit } => {
                 let (session, answer) = self.session.print(&topic, from_beginning, limit).await?;
                 self.answer(&session, &answer).await
             }
-            Outcome::Expect(_) => Err(Failure::said("ASSERT VALUES is for tests of statements")),
+            Outcome::Expect(_) => Err(Failure::said("ASSERT VALUES can only be used in SQL tests")),
         }
     }
 
@@ -194,7 +194,7 @@ impl Shell {
         let (name, topic) = (&query.into.name, &query.into.topic);
         let (id, application) =
             (format!("{}_{name}_{}", query.kind, self.begun), format!("sql-{}", as_file_name(&query.id)));
-        let told = format!("{name} is written to the topic {topic} until this program ends");
+        let told = format!("writing {name} to topic {topic} until this process exits");
         if let Some(queries) = &mut self.queries {
             queries.start(&id, &application, query, false).await;
         }
@@ -208,10 +208,7 @@ impl Shell {
         rows.end()?;
         if answer.left_out() > 0 {
             let topics = answer.topics().join(", ");
-            eprintln!(
-                "thalweg: {} records of {topics} are not in the declared format, and were left out",
-                answer.left_out()
-            );
+            eprintln!("thalweg: skipped {} records of {topics} that are not in the declared format", answer.left_out());
         }
         Ok(())
     }

@@ -122,13 +122,15 @@ pub(crate) fn advice(root: &Command, words: &[OsString], error: &clap::Error) ->
     if path.is_empty()
         && let Some(ours) = turns::tool(&wrong)
     {
-        return Some(format!("{wrong} is {ours} here; the guide's page \"from Kafka's tools\" has every one of them"));
+        return Some(format!(
+            "the equivalent of {wrong} is {ours}; see the guide's page on Kafka's tools for the full list"
+        ));
     }
     // Kafka's tools have one option for each thing that they do.
     let meant = wrong.strip_prefix("--").and_then(|name| command.find_subcommand(name));
     if let Some(meant) = meant {
         let path = [&["thalweg"], path.as_slice(), &[meant.get_name()]].concat().join(" ");
-        return Some(format!("`{wrong}` is a command of its own: `{path}`"));
+        return Some(format!("`{wrong}` is a subcommand: `{path}`"));
     }
     let right = turns::sentence(path.first().copied().unwrap_or_default(), &wrong)?;
     Some(format!("{wrong}: {right}"))

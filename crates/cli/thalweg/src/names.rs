@@ -42,7 +42,7 @@ fn wanted(word: &str) -> Result<Wanted<'_>, Failure> {
     }
     let expression = if word.starts_with('^') { word.to_owned() } else { format!("^(?:{word})$") };
     let pattern = Regex::new(&expression).map_err(|_| {
-        Failure::said(format!("`{}` is neither a topic's name nor a regular expression", word.escape_debug()))
+        Failure::said(format!("`{}` is not a valid topic name or regular expression", word.escape_debug()))
     })?;
     Ok(Wanted::Pattern(pattern))
 }
@@ -68,7 +68,7 @@ pub(crate) async fn topic(admin: &Admin, name: &str) -> Result<TopicMetadata, Fa
 pub(crate) fn missing(name: &str, error: client::Error) -> Failure {
     match error.code() {
         Some(ErrorCode::UnknownTopicOrPartition) => {
-            Failure::said(format!("there is no topic {name}: `thalweg topic list` shows those that there are"))
+            Failure::said(format!("there is no topic {name}; run `thalweg topic list` to see existing topics"))
         }
         _ => error.into(),
     }
@@ -114,7 +114,7 @@ pub(crate) async fn to_delete(admin: &Admin, words: &[String], lenient: bool) ->
 
 fn none(word: &str) -> Failure {
     let word = word.escape_debug();
-    Failure::said(format!("no topic matches `{word}`, a regular expression: `.*` stands for any characters"))
+    Failure::said(format!("no topic matches the regular expression `{word}`; use `.*` to match any characters"))
 }
 
 #[cfg(test)]

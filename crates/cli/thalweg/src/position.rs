@@ -36,7 +36,7 @@ pub(crate) fn position(text: &str) -> Result<Position, String> {
         return Ok(Position::At(Start::Timestamp(millis)));
     }
     let back = text.strip_prefix("@-").or_else(|| text.strip_prefix('-')).unwrap_or(text);
-    parse_duration_millis(back).map(Position::Ago).ok_or_else(|| format!("not one of {FORMS}"))
+    parse_duration_millis(back).map(Position::Ago).ok_or_else(|| format!("expected one of: {FORMS}"))
 }
 
 /// So many milliseconds ago; times before 1970 have other meanings for a broker.

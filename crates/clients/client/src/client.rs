@@ -115,7 +115,7 @@ impl Client {
         let addresses: Vec<String> =
             bootstrap.split(',').map(str::trim).filter(|address| !address.is_empty()).map(str::to_owned).collect();
         if addresses.is_empty() {
-            return Err(Error::Invalid("a bootstrap address, HOST:PORT, is needed".to_owned()));
+            return Err(Error::Invalid("a bootstrap address (HOST:PORT) is required".to_owned()));
         }
         if let Some(bad) = addresses.iter().find(|address| !is_host_and_port(address)) {
             return Err(Error::Invalid(format!("`{}` is not HOST:PORT", bad.escape_debug())));
@@ -232,7 +232,7 @@ impl Client {
             biased;
             connected = &mut connecting => connected,
             () = tokio::time::sleep(TELL_AFTER), if !was_reached => {
-                tracing::warn!("{}", advertised(format!("no answer for {} s", TELL_AFTER.as_secs())));
+                tracing::warn!("{}", advertised(format!("no response for {} s", TELL_AFTER.as_secs())));
                 connecting.await
             }
         };
@@ -246,7 +246,7 @@ impl Client {
             Err(ChannelError::Connect { reason, .. }) if !was_reached => Err(Error::Advertised(advertised(reason))),
             // Another program may listen there, and answer in its own language.
             Err(ChannelError::Closed { reason, .. }) if !was_reached => {
-                Err(Error::Advertised(advertised(format!("no broker answers there: {reason}"))))
+                Err(Error::Advertised(advertised(format!("no broker responded at that address: {reason}"))))
             }
             Err(error) => Err(error.into()),
         }
@@ -321,7 +321,7 @@ impl Client {
             match self.channel(Lane::COMMON, known.controller_id).await {
                 Ok(channel) => return Ok(channel),
                 // Another one may have taken over.
-                Err(error) => tracing::debug!(%error, "the controller is looked up again"),
+                Err(error) => tracing::debug!(%error, "failed to connect to the controller; looking it up again"),
             }
             self.refresh(Some(&[]), false).await?;
         }
@@ -425,7 +425,7 @@ impl Client {
             return Err(Error::broker(format!("cannot describe topic {topic}"), code.code(), None));
         }
         let found = self.metadata().topics.get(topic).cloned();
-        found.ok_or_else(|| Error::Invalid(format!("the broker's answer about topic {topic} lacks it")))
+        found.ok_or_else(|| Error::Invalid(format!("the Metadata response does not include topic {topic}")))
     }
 
     /// The leader of a partition, asking for it when it is unknown.
@@ -553,7 +553,7 @@ impl Retry {
                 last: error.to_string(),
             });
         }
-        tracing::debug!(%error, "{what} is tried again");
+        tracing::debug!(%error, "{what}; retrying");
         tokio::time::sleep(self.pause).await;
         self.pause = (self.pause * 2).min(BACKOFF_MAX);
         Ok(())

@@ -187,7 +187,7 @@ impl Consumer {
     pub async fn assign(&mut self, topic: &str, partition: i32, start: Start) -> Result<i64, Error> {
         let position = match start {
             Start::Offset(offset) if offset >= 0 => offset,
-            Start::Offset(offset) => return Err(Error::Invalid(format!("{offset} is not an offset"))),
+            Start::Offset(offset) => return Err(Error::Invalid(format!("{offset} is not a valid offset"))),
             Start::Earliest => {
                 self.client.list_offset(topic, partition, offsets::EARLIEST, self.options.isolation).await?.0
             }
@@ -276,7 +276,7 @@ impl Consumer {
     /// When a partition cannot be read and trying again does not help.
     pub async fn poll(&mut self) -> Result<Vec<PartitionRecords>, Error> {
         if self.assigned.is_empty() {
-            return Err(Error::Invalid("the consumer has no partition to read".to_owned()));
+            return Err(Error::Invalid("the consumer has no partitions assigned".to_owned()));
         }
         loop {
             self.start_fetches().await?;
@@ -397,7 +397,7 @@ impl Consumer {
                 return Ok(());
             }
             Err(error) if error.is_retriable() => {
-                tracing::debug!(%error, "a fetch from node {} is tried again", fetched.node);
+                tracing::debug!(%error, "fetch from node {} failed; retrying", fetched.node);
                 self.rest(fetched.asked.keys());
                 return Ok(());
             }

@@ -7,7 +7,7 @@ use types::ErrorCode;
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum Error {
     /// No bootstrap address answered.
-    #[error("no broker of {bootstrap} can be reached: {last}")]
+    #[error("cannot reach any broker at {bootstrap}: {last}")]
     Unreachable {
         /// The addresses tried.
         bootstrap: String,

@@ -188,14 +188,14 @@ impl Producer {
     pub async fn new(client: Client, mut options: ProducerOptions) -> Result<Producer, Error> {
         if !(1..=5).contains(&options.in_flight_max) {
             return Err(Error::Invalid(format!(
-                "{} requests in flight are not between 1 and 5",
+                "max in-flight requests must be between 1 and 5, got {}",
                 options.in_flight_max
             )));
         }
         options.idempotent &= options.acks == Acks::All;
         let transactions = match &options.transactional {
             Some(_) if !options.idempotent => {
-                let why = "transactions need acks=all and an idempotent producer";
+                let why = "transactions require acks=all and an idempotent producer";
                 return Err(Error::Invalid(why.to_owned()));
             }
             Some(transactional) => Some(Arc::new(Transactions::start(&client, transactional.clone()).await?)),

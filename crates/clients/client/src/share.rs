@@ -329,7 +329,7 @@ impl ShareConsumer {
                     Ok(())
                 }
                 _ if error.is_retriable() => {
-                    tracing::debug!(%error, "a heartbeat is sent again");
+                    tracing::debug!(%error, "heartbeat failed; retrying");
                     self.heartbeat_at = Instant::now() + BACKOFF;
                     Ok(())
                 }
@@ -429,11 +429,11 @@ impl ShareConsumer {
 
     /// Takes a response in.
     fn take(&mut self, fetched: Fetched) -> Result<(), Error> {
-        let what = self.what("read as a member of");
+        let what = self.what("fetch as a member of");
         let Some(session) = self.sessions.get_mut(&fetched.node) else { return Ok(()) };
         session.is_busy = false;
         let begin_again = |session: &mut Session, error: &Error| {
-            tracing::debug!(%error, "the session with node {} begins again", fetched.node);
+            tracing::debug!(%error, "resetting the share session with node {}", fetched.node);
             // Others get what was not acknowledged.
             *session = Session { retry_at: Some(Instant::now() + BACKOFF), ..Session::default() };
         };
@@ -470,7 +470,7 @@ impl ShareConsumer {
                 let shown = format!("{name}-{}", data.partition_index);
                 let acknowledged = data.acknowledge_error_message.as_deref();
                 if let Err(error) = Error::check(&*what, data.acknowledge_error_code, acknowledged) {
-                    tracing::warn!(%error, partition = shown, "records were acknowledged too late: others get them again");
+                    tracing::warn!(%error, partition = shown, "records were acknowledged too late and will be redelivered");
                 }
                 if let Err(error) = Error::check(format!("{what}, {shown}"), data.error_code, None) {
                     let is_moving =

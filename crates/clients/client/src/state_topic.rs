@@ -139,7 +139,7 @@ impl StateTopic {
             Ok(topic) if topic.partitions.len() == 1 => return Ok(()),
             Ok(topic) => {
                 let (name, count) = (self.name, topic.partitions.len());
-                return Err(Error::Invalid(format!("{name} has {count} partitions, and must have exactly one")));
+                return Err(Error::Invalid(format!("topic {name} must have exactly one partition, but has {count}")));
             }
             Err(error) if error.code() == Some(ErrorCode::UnknownTopicOrPartition) => {}
             Err(error) => return Err(error),

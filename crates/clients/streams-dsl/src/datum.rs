@@ -30,7 +30,7 @@ impl Datum for String {
     fn decode(bytes: &[u8]) -> Result<Self, Undecodable> {
         match std::str::from_utf8(bytes) {
             Ok(text) => Ok(text.to_owned()),
-            Err(error) => Err(Undecodable(format!("text has to be UTF-8: {error}"))),
+            Err(error) => Err(Undecodable(format!("text is not valid UTF-8: {error}"))),
         }
     }
 }

@@ -166,7 +166,7 @@ impl TestDriver {
     pub fn advance_wall_clock(&mut self, by: Duration) -> Result<(), Fault> {
         self.now = self.now.plus_millis(crate::window::millis(by));
         for task in self.tasks.keys().copied().collect::<Vec<_>>() {
-            let running = self.tasks.get_mut(&task).expect("no task ends");
+            let running = self.tasks.get_mut(&task).expect("tasks are never removed");
             running.advance_wall_clock(&self.globals, self.now)?;
             self.commit(task)?;
         }
@@ -261,7 +261,7 @@ impl TestDriver {
 
     /// Takes over what a task has written, and keeps its state.
     fn commit(&mut self, id: (usize, PartitionId)) -> Result<(), Fault> {
-        let task = self.tasks.get_mut(&id).expect("no task ends");
+        let task = self.tasks.get_mut(&id).expect("tasks are never removed");
         task.flush(&self.globals, self.now)?;
         let owned = |bytes: Option<&[u8]>| bytes.map(<[u8]>::to_vec);
         let produced = task.output().records().map(|record| {
@@ -280,7 +280,7 @@ impl TestDriver {
 
     fn keep(&mut self, id: (usize, PartitionId)) {
         let (ends, partition) = (&self.ends, id.1);
-        let task = self.tasks.get_mut(&id).expect("no task ends");
+        let task = self.tasks.get_mut(&id).expect("tasks are never removed");
         task.commit(|changelog| ends.get(&(changelog, partition)).copied().unwrap_or_default());
     }
 }

@@ -10,13 +10,11 @@ pub enum Fault {
     #[error("a record cannot be read: {0}")]
     Record(Undecodable),
     /// A stored row cannot be read. The type's form has changed since it was written, or the store is damaged.
-    #[error(
-        "a stored row cannot be read: {0}; if the type has changed, reset the application or give the store another name"
-    )]
+    #[error("a stored row cannot be read: {0}; if its type changed, reset the application or rename the store")]
     Row(Undecodable),
     /// Something that is needed to read the record, such as its schema, cannot be had now. Nothing was changed, and the
     /// record must not be left out.
-    #[error("a record cannot be read now: {0}")]
+    #[error("a record is temporarily unreadable: {0}")]
     Unavailable(String),
     /// A result cannot be written. Nothing was changed.
     #[error("a result cannot be written: {0}")]

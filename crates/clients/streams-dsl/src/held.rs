@@ -69,7 +69,7 @@ fn damaged() -> Undecodable {
 }
 
 fn length(length: usize) -> [u8; 4] {
-    i32::try_from(length).expect("a value is below 2 GiB").to_be_bytes()
+    i32::try_from(length).expect("a value is smaller than 2 GiB").to_be_bytes()
 }
 
 fn put(bytes: &mut Vec<u8>, value: Option<&[u8]>) {

@@ -36,14 +36,14 @@ pub(crate) fn restore(
                     (before, end, start.to_be_bytes().to_vec())
                 }
                 InChangelog::Windows | InChangelog::Events { .. } => {
-                    let short = || Undecodable("a window's key ends with a number".to_owned());
+                    let short = || Undecodable("window key is too short: missing sequence number".to_owned());
                     let (windowed, number) = key.split_last_chunk::<4>().ok_or_else(short)?;
                     let (before, [start]) = split(windowed)?;
                     (before, start, number.to_vec())
                 }
             };
             if let InChangelog::Events { number } = form {
-                let last = u32::from_be_bytes(rest[..].try_into().expect("a number has 4 bytes"));
+                let last = u32::from_be_bytes(rest[..].try_into().expect("a sequence number is 4 bytes"));
                 clocks[number] = i64::from(last);
             }
             if value.is_some() {

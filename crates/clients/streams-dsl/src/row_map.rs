@@ -141,7 +141,7 @@ fn set_value_length(buffer: &mut [u8], start: usize, length: u32) {
 
 fn length_of(parts: &[&[u8]]) -> u32 {
     let length = u32::try_from(parts.iter().map(|part| part.len()).sum::<usize>());
-    length.ok().filter(|length| *length < MOVED).expect("a key or value is below 4 GiB")
+    length.ok().filter(|length| *length < MOVED).expect("a key or value is smaller than 4 GiB")
 }
 
 /// Puts a row at the end of the buffer, and gives its start.

@@ -47,7 +47,7 @@ impl GlobalStores {
     /// its own, and the answer is false.
     pub fn process(&mut self, topic: usize, incoming: Incoming<'_>) -> bool {
         let Some(&store) = self.topics.get(&topic) else { return false };
-        let rows = self.stores[store].as_mut().expect("made with its topic");
+        let rows = self.stores[store].as_mut().expect("every global topic has a store");
         let time = incoming.timestamp.0.to_be_bytes();
         match (incoming.key, incoming.value) {
             (Some(key), Some(value)) => rows.put(key, Some(&[&time, value])),
@@ -149,7 +149,7 @@ impl Task {
             return Err(Fault::Record(Undecodable(why)));
         }
         let place = self.topology.source_of(topic);
-        let mut source = self.sources[place].take().expect("a task is given records of its own topics");
+        let mut source = self.sources[place].take().expect("a task only receives records from its source topics");
         let before = self.clocks[STREAM_TIME];
         self.clocks[STREAM_TIME] = before.max(incoming.timestamp.0);
         let origin = Origin { topic: Some(topic), offset: incoming.offset };
@@ -301,8 +301,9 @@ impl Task {
     /// When the task has no store with this changelog.
     pub fn restore(&mut self, changelog: usize, incoming: Incoming<'_>) -> Result<(), Fault> {
         let mut stores = self.topology.stores.iter().zip(&mut self.stores);
-        let (spec, rows) = stores.find(|(spec, _)| spec.changelog == changelog).expect("a changelog of this task");
-        let rows = rows.as_mut().expect("a changelog of this task");
+        let (spec, rows) =
+            stores.find(|(spec, _)| spec.changelog == changelog).expect("the changelog belongs to this task");
+        let rows = rows.as_mut().expect("the changelog belongs to this task");
         let Some(key) = incoming.key else { return Ok(()) };
         restore(spec, rows, &mut self.clocks, key, incoming.value, incoming.timestamp).map_err(Fault::Row)
     }

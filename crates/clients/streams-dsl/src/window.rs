@@ -32,7 +32,7 @@ impl TimeWindows {
     #[must_use]
     pub fn of_size(size: Duration) -> TimeWindows {
         let size_ms = millis(size);
-        assert!(size_ms > 0, "a window has a size of at least a millisecond, not {size:?}");
+        assert!(size_ms > 0, "window size must be at least 1 ms, got {size:?}");
         TimeWindows { size_ms, advance_ms: size_ms, grace_ms: 0 }
     }
 
@@ -52,7 +52,7 @@ impl TimeWindows {
         let size_ms = self.size_ms;
         assert!(
             advance_ms > 0 && advance_ms <= size_ms,
-            "windows advance by 1 ms to their size, {size_ms} ms, not {advance:?}"
+            "window advance must be between 1 ms and the window size ({size_ms} ms), got {advance:?}"
         );
         TimeWindows { advance_ms, ..self }
     }
@@ -214,7 +214,7 @@ impl<K> Coding<Windowed<K>> for SessionKeys<K> {
 /// A key and the `N` times after it.
 pub(crate) fn split<const N: usize>(bytes: &[u8]) -> Result<(&[u8], [i64; N]), Undecodable> {
     let short =
-        || Undecodable(format!("a windowed key has {} bytes after the key, and this is {} in all", N * 8, bytes.len()));
+        || Undecodable(format!("windowed key is too short: expected at least {} bytes, got {}", N * 8, bytes.len()));
     let (key, times) = bytes.split_at_checked(bytes.len().checked_sub(N * 8).ok_or_else(short)?).ok_or_else(short)?;
     let mut numbers = [0; N];
     for (number, time) in numbers.iter_mut().zip(times.chunks_exact(8)) {

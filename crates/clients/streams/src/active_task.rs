@@ -191,7 +191,11 @@ impl ActiveTask {
                 let topic = topology.topics()[topic].to_string();
                 self.dead.push(record.into_dead_letter(topic, self.id.partition, why, failure.is_none()));
             }
-            let input = self.inputs.iter_mut().find(|input| input.topic == topic).expect("its records were queued");
+            let input = self
+                .inputs
+                .iter_mut()
+                .find(|input| input.topic == topic)
+                .expect("a queued record belongs to one of the task's inputs");
             (input.next, input.waiting) = (offset + 1, input.waiting - 1);
             input.waiting_bytes -= bytes;
             count += 1;

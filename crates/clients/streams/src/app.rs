@@ -52,7 +52,8 @@ impl App {
     /// # Errors
     /// When it cannot go on. Others with the same id take over its tasks.
     pub async fn run(self) -> Result<(), Error> {
-        let hear = |kind| signal(kind).map_err(|error| Error::State(format!("cannot wait for signals: {error}")));
+        let hear =
+            |kind| signal(kind).map_err(|error| Error::State(format!("failed to install signal handlers: {error}")));
         let (mut terminate, mut interrupt) = (hear(SignalKind::terminate())?, hear(SignalKind::interrupt())?);
         self.run_until(async move {
             tokio::select! {

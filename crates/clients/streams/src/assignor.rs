@@ -145,7 +145,7 @@ fn share<'m>(mut members: Vec<Member<'m>>, tasks: &[TaskId]) -> Vec<Member<'m>> 
     for task in rest {
         let alike = |member: &Member<'_>| member.tasks.iter().filter(|has| has.subtopology == task.subtopology).count();
         let fewest = members.iter_mut().min_by_key(|member| (member.tasks.len(), alike(member)));
-        fewest.expect("there is a member").tasks.push(task);
+        fewest.expect("the group has at least one member").tasks.push(task);
     }
     members
 }

@@ -34,7 +34,7 @@ pub enum Error {
         fault: Fault,
     },
     /// An operator has panicked, and the application could not get past the record.
-    #[error("task {task}: an operator has panicked: {message}")]
+    #[error("task {task}: an operator panicked: {message}")]
     Panic {
         /// The task.
         task: TaskId,
@@ -42,7 +42,7 @@ pub enum Error {
         message: String,
     },
     /// Another process has the rows that were asked for, or none has yet.
-    #[error("task {task} runs in another process, or is being moved")]
+    #[error("task {task} is running in another process or is being migrated")]
     Elsewhere {
         /// The task that has the rows.
         task: TaskId,

@@ -21,11 +21,13 @@ impl<T: Serialize + DeserializeOwned + Clone + Send + Sync + 'static> Datum for 
     /// # Panics
     /// When the type has no form in JSON, as a map whose keys are no text.
     fn encode(&self, bytes: &mut Vec<u8>) {
-        serde_json::to_writer(bytes, &self.0).expect("a type that has a form in JSON");
+        serde_json::to_writer(bytes, &self.0).expect("the type is serializable as JSON");
     }
 
     fn decode(bytes: &[u8]) -> Result<Self, Undecodable> {
-        serde_json::from_slice(bytes).map(Json).map_err(|error| Undecodable(format!("the JSON does not fit: {error}")))
+        serde_json::from_slice(bytes)
+            .map(Json)
+            .map_err(|error| Undecodable(format!("the JSON does not fit the expected type: {error}")))
     }
 }
 

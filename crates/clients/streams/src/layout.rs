@@ -99,8 +99,8 @@ impl Layout {
         let Some(task) = tasks.iter().find(is_new) else { return Ok(()) };
         let topics = self.subtopologies[task.subtopology].sources.iter().map(|&topic| &*topology.topics()[topic]);
         Err(Error::Invalid(format!(
-            "a topic has more partitions than when the application began, and its state was shared out by keys: reset the \
-             application, or give it another id ({})",
+            "a topic has more partitions than when the application first started, and state is partitioned by key: \
+             reset the application or use a different application id ({})",
             topics.collect::<Vec<_>>().join(", ")
         )))
     }
@@ -175,7 +175,7 @@ impl Counts {
             if found.is_empty() {
                 let names: Vec<&str> = unknown.iter().map(|&topic| &*topology.topics()[topic]).collect();
                 let names = names.join(", ");
-                return Err(Error::Invalid(format!("nothing says how many partitions these topics need: {names}")));
+                return Err(Error::Invalid(format!("cannot determine the partition count of these topics: {names}")));
             }
             for (topic, count) in found {
                 unknown.remove(&topic);

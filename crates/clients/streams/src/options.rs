@@ -177,7 +177,7 @@ impl Options {
     /// The kind of group that can run this topology with these options.
     pub(crate) fn group_protocol_for(&self, topology: &Topology) -> Result<GroupProtocol, Error> {
         let why = if topology.patterns().next().is_some() {
-            "a streams group takes no topics by pattern"
+            "streams groups do not support topic patterns"
         } else if self.standbys > 0 {
             "a streams group has its own streams.num.standby.replicas, and does not take num.standby.replicas"
         } else if self.session_timeout != SESSION_TIMEOUT {
@@ -186,8 +186,10 @@ impl Options {
             return Ok(self.group_protocol);
         };
         match self.group_protocol {
-            GroupProtocol::Streams => return Err(Error::Invalid(format!("{why}; leave that or group.protocol out"))),
-            GroupProtocol::Auto => tracing::info!("the group is a classic one: {why}"),
+            GroupProtocol::Streams => {
+                return Err(Error::Invalid(format!("{why}; remove that setting or unset group.protocol")));
+            }
+            GroupProtocol::Auto => tracing::info!("the group is using the classic protocol: {why}"),
             GroupProtocol::Classic => {}
         }
         Ok(GroupProtocol::Classic)
@@ -269,7 +271,7 @@ impl Options {
                 Some(config) => {
                     self.topic_configs.insert(config.to_owned(), value.to_owned());
                 }
-                None => tracing::warn!("{name} changes nothing here"),
+                None => tracing::warn!("{name} has no effect and is ignored"),
             },
         }
         Ok(())

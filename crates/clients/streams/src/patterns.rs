@@ -28,7 +28,7 @@ impl Patterns<'_> {
             let Some(unmatched) = found.patterns().find(|&pattern| found.topics_at(pattern).is_empty()) else {
                 return Ok(found);
             };
-            tracing::warn!("{} waits for a topic that matches {}", self.application, found.topics()[unmatched]);
+            tracing::warn!("{} is waiting for a topic that matches {}", self.application, found.topics()[unmatched]);
             tokio::time::sleep(self.options.metadata_max_age).await;
         }
     }
@@ -42,8 +42,8 @@ impl Patterns<'_> {
             tokio::time::sleep(self.options.metadata_max_age).await;
             match Box::pin(self.look()).await {
                 Ok(found) if found.topics() == running.topics() => {}
-                Ok(_) => return tracing::info!("other topics match the patterns of {} now", self.application),
-                Err(error) => tracing::warn!(%error, "{} cannot look for new topics", self.application),
+                Ok(_) => return tracing::info!("the topics matching the patterns of {} changed", self.application),
+                Err(error) => tracing::warn!(%error, "{} failed to check for new topics", self.application),
             }
         }
     }

@@ -26,7 +26,7 @@ impl StateDir {
             let path = root.join(application).join(number.to_string());
             let failed = |error: std::io::Error| {
                 Error::State(format!(
-                    "cannot keep state in {}: {error}; set state.dir to another folder",
+                    "cannot store state in {}: {error}; set state.dir to another folder",
                     path.display()
                 ))
             };
@@ -43,7 +43,10 @@ impl StateDir {
             }
         }
         let root = root.join(application);
-        Err(Error::State(format!("{PROCESSES_MAX} processes keep state in {}", root.display())))
+        Err(Error::State(format!(
+            "{PROCESSES_MAX} processes already store state in {}, which is the limit",
+            root.display()
+        )))
     }
 
     pub(crate) fn path(&self) -> &Path {
@@ -62,7 +65,7 @@ fn process_id(path: &Path) -> std::io::Result<Uuid> {
         Ok(text) => match text.trim().parse() {
             Ok(id) => return Ok(id),
             // A power cut has left it empty.
-            Err(error) => tracing::warn!("{}: {error}; it gets another id", path.display()),
+            Err(error) => tracing::warn!("{}: {error}; generating a new process id", path.display()),
         },
         Err(error) if error.kind() == ErrorKind::NotFound => {}
         Err(error) => return Err(error),

@@ -31,7 +31,7 @@ pub(crate) async fn on_own_threads(shared: Arc<Shared>, stopping: watch::Sender<
         stopping.send_replace(true);
     }
     let has_panicked = threads.into_iter().any(|thread| thread.join().is_err());
-    outcome.and(if has_panicked { Err(Error::State("a thread has panicked".to_owned())) } else { Ok(()) })
+    outcome.and(if has_panicked { Err(Error::State("a thread panicked".to_owned())) } else { Ok(()) })
 }
 
 /// Runs one worker, and the background beside it.
@@ -70,7 +70,7 @@ fn start_thread(
         Part::Background => "streams-global".to_owned(),
     };
     let run = move || {
-        let mut report = Report { ended, end: Err(Error::State("a thread has panicked".to_owned())) };
+        let mut report = Report { ended, end: Err(Error::State("a thread panicked".to_owned())) };
         report.end = tokio::task::LocalSet::new().block_on(&runtime, async move {
             // Connections belong to the runtime of their thread.
             let client = Client::connect(&shared.options.bootstrap, shared.options.client.clone()).await?;

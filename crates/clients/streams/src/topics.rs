@@ -28,8 +28,8 @@ pub(crate) async fn ensure(
         };
         if i32::try_from(partitions) != Ok(topic.partitions) {
             return Err(Error::Invalid(format!(
-                "topic {} has {partitions} partitions, and the application needs {}: its input topics have changed; \
-                 reset the application, or give it another id",
+                "topic {} has {partitions} partitions, but the application needs {}: its input topics changed; reset \
+                 the application or use a different application id",
                 topic.name, topic.partitions
             )));
         }

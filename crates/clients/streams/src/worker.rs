@@ -169,7 +169,7 @@ impl Worker {
                 Ok(Left::Rebalance) => {}
                 Ok(Left::Stopped) => return Box::pin(self.place.leave()).await,
                 Err(error) if self.failures.recovers_from(&error) => {
-                    tracing::warn!(%error, "thread {} goes on from its last commit", self.number);
+                    tracing::warn!(%error, "thread {} is resuming from its last commit", self.number);
                     self.forget_tasks();
                     self.place.recover(&error);
                     self.shared.counters.recoveries.add(1);
@@ -178,7 +178,7 @@ impl Worker {
                 }
                 Err(error) => {
                     if let Err(error) = Box::pin(self.leave_unfinished()).await {
-                        tracing::warn!(%error, "a thread has ended without leaving its group");
+                        tracing::warn!(%error, "a thread exited without leaving its group");
                     }
                     return Err(error);
                 }

@@ -12,7 +12,7 @@ pub(crate) fn each_once(value: &str) -> Result<(), &'static str> {
     }
     let all: Vec<&str> = words(value).collect();
     let repeated = all.iter().enumerate().any(|(at, word)| all[..at].contains(word));
-    if repeated { Err("a word stands in the list twice") } else { Ok(()) }
+    if repeated { Err("the list contains a duplicate entry") } else { Ok(()) }
 }
 
 /// Whether a list has an empty word, which no list that is empty as a whole has.

@@ -71,7 +71,8 @@ fn check(key: &str, value: &str, listeners: &[String]) -> Result<String, ConfigE
         let (name, config) = rest.split_at_checked(listener.len())?;
         name.eq_ignore_ascii_case(listener).then(|| config.strip_prefix('.'))?
     };
-    let config = listeners.iter().find_map(after).ok_or_else(|| format!("{key} is for no listener that there is"))?;
+    let config =
+        listeners.iter().find_map(after).ok_or_else(|| format!("{key} does not match any configured listener"))?;
     // A mechanism's name comes in between, and has no dot.
     let name = match config.split_once('.') {
         Some((_, name)) if !is_heeded(config) && !name.starts_with("ssl.") => name,
@@ -106,11 +107,11 @@ pub(crate) fn check_protection(key: &str, row: &Row, value: &str) -> Result<(), 
     }
     if row.kind == Kind::Class {
         return Err(format!(
-            "{key} names {value}: this node loads no Java classes, and would run without what it does"
+            "{key} is set to {value}, but this node cannot load Java classes and would run without that plugin"
         )
         .into());
     }
-    Err(format!("{key} protects the cluster, and this version does not honour it yet: it refuses to run without")
+    Err(format!("{key} is a security setting that this version does not support yet; refusing to run without it")
         .into())
 }
 

@@ -92,7 +92,7 @@ pub struct Listener {
 
 /// `NAME://host:port`, with the name in upper case.
 fn endpoint(text: &str) -> Result<(String, Endpoint), ConfigError> {
-    let wrong = || format!("`{text}` is not a listener: NAME://HOST:PORT is expected");
+    let wrong = || format!("invalid listener `{text}`: expected NAME://HOST:PORT");
     let (name, address) = text.split_once("://").ok_or_else(wrong)?;
     let (host, port) = address.rsplit_once(':').ok_or_else(wrong)?;
     let port = port.parse().map_err(|_| wrong())?;
@@ -117,14 +117,15 @@ pub(crate) fn listeners(values: &Values<'_>, roles: Roles, errors: &mut Vec<Stri
     }
     for listener in listeners.iter().filter(|listener| !listener.is_controller && !roles.broker) {
         errors.push(format!(
-            "listeners has {}, which is for clients, and this node is a controller alone: take it out, or name it in \
-             controller.listener.names",
+            "listeners contains {}, which is a client listener, but this node is a controller alone: remove it, or \
+             add it to controller.listener.names",
             listener.name
         ));
     }
     for listener in listeners.iter().filter(|listener| listener.is_controller && !roles.controller) {
         errors.push(format!(
-            "listeners has {}, which controller.listener.names keeps for controllers, and this node is none: take it out",
+            "listeners contains {}, which is in controller.listener.names, but this node is not a controller: remove \
+             it",
             listener.name
         ));
     }
@@ -196,7 +197,9 @@ fn check_ports(listeners: &[Listener], errors: &mut Vec<String>) {
         for earlier in listeners[..at].iter().filter(|earlier| earlier.bind.port == port && port != 0) {
             if earlier.name != later.name && !other_family(earlier) {
                 let (first, second) = (&earlier.name, &later.name);
-                errors.push(format!("listeners {first} and {second} both want port {port}: give each its own"));
+                errors.push(format!(
+                    "listeners {first} and {second} both use port {port}: use a different port for each"
+                ));
             }
         }
     }
@@ -245,6 +248,6 @@ fn check_inter_broker(
     };
     let told = |listener: &Listener| advertised.is_empty() || advertised.iter().any(|(name, _)| *name == listener.name);
     if !listeners.iter().any(|listener| listener.name == wanted && !listener.is_controller && told(listener)) {
-        errors.push(format!("{config} says {wanted}, which is no listener that advertised.listeners tells clients of"));
+        errors.push(format!("{config} is {wanted}, which is not a broker listener in advertised.listeners"));
     }
 }

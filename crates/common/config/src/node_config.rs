@@ -101,7 +101,7 @@ impl NodeConfig {
         let mut set = BTreeMap::new();
         let plug_ins = tiering::prefixes(properties);
         for key in &properties.duplicates {
-            warnings.push(Warning(format!("{key} is given more than once: the last value counts")));
+            warnings.push(Warning(format!("{key} is set more than once: using the last value")));
         }
         for (key, value) in properties.iter() {
             if let Err(error) = providers::check_resolved(key, value) {
@@ -251,7 +251,7 @@ const PREFIXES: &[&str] = &["listener.name.", "ssl.", "sasl.", "metric.", "confl
 fn check_one(key: &str, value: &str, errors: &mut Vec<String>, warnings: &mut Vec<Warning>) {
     let Some(row) = node_row(key) else {
         if !PREFIXES.iter().any(|prefix| key.starts_with(prefix)) {
-            warnings.push(Warning(format!("{key} is not a config that Kafka 4.4 or Thalweg knows: it is ignored")));
+            warnings.push(Warning(format!("{key} is not a known Kafka 4.4 or Thalweg config: ignoring it")));
         }
         return;
     };
@@ -285,9 +285,9 @@ fn read(values: &Values<'_>, properties: &Properties) -> Result<NodeConfig, Vec<
     let dirs = values.given("log.dirs").or_else(|| values.text("log.dir")).unwrap_or_default();
     let log_dirs: Vec<PathBuf> = words(dirs).map(PathBuf::from).collect();
     if log_dirs.is_empty() {
-        errors.push("log.dirs names no folder: say where data is to be kept".into());
+        errors.push("log.dirs is empty: specify at least one data directory".into());
     } else if has_gap(dirs) {
-        errors.push("log.dirs has an empty name between its commas: take it out".into());
+        errors.push("log.dirs contains an empty entry: remove it".into());
     }
     errors.extend(misplaced(roles, node_id, &quorum_voters));
     group_bounds::check(&|name| values.text(name)?.parse().ok(), &mut errors);
@@ -362,7 +362,7 @@ fn reads_by_rack(values: &Values<'_>, errors: &mut Vec<String>) -> bool {
         None | Some("" | LEADER) => false,
         Some(BY_RACK) => true,
         Some(other) => {
-            errors.push(format!("replica.selector.class is {other}: there are only {BY_RACK} and {LEADER}"));
+            errors.push(format!("replica.selector.class is {other}: only {BY_RACK} and {LEADER} are supported"));
             false
         }
     }
@@ -373,7 +373,9 @@ fn node_id(values: &Values<'_>, errors: &mut Vec<String>) -> i32 {
     if let (Some(newer), Some(older)) = (newer, older)
         && newer != older
     {
-        errors.push(format!("broker.id is {older} and node.id is {newer}: leave broker.id out, it is the older name"));
+        errors.push(format!(
+            "broker.id is {older} but node.id is {newer}: remove broker.id, the legacy name for node.id"
+        ));
     }
     let id = newer.or(older).and_then(|id| id.parse::<i32>().ok()).filter(|id| *id >= 0);
     id.unwrap_or_else(|| {
@@ -403,7 +405,7 @@ fn roles(values: &Values<'_>, errors: &mut Vec<String>) -> Roles {
     if named.is_empty() {
         errors.push("process.roles is missing: set it to broker,controller for a single node".into());
     } else if let Some(other) = named.iter().find(|name| !["broker", "controller"].contains(name)) {
-        errors.push(format!("process.roles names {other}: there are only broker and controller"));
+        errors.push(format!("process.roles contains {other}: the valid roles are broker and controller"));
     }
     roles
 }

@@ -161,7 +161,9 @@ impl Provider {
     fn get(&self, location: &str, sources: &dyn ProviderSources) -> Result<String, String> {
         let (path, key) = location.split_once(':').unwrap_or(("", location));
         match self {
-            Provider::Env { .. } if !path.is_empty() => Err("an environment variable has no path".to_owned()),
+            Provider::Env { .. } if !path.is_empty() => {
+                Err("an environment variable placeholder cannot have a path".to_owned())
+            }
             Provider::Env { allowlist: Some(allowlist) } if !allowlist.is_match(key) => {
                 Err("the variable does not match allowlist.pattern".to_owned())
             }

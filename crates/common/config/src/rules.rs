@@ -42,7 +42,7 @@ fn consumer_assignors(value: &str) -> Result<(), &'static str> {
     each_once(value)?;
     let names: Vec<_> = consumer_assignor_names(value).collect();
     if names.is_empty() && words(value).next().is_none() {
-        return Err("the list is empty: leave the config out, or name uniform, range or both");
+        return Err("the list is empty: remove the config, or specify uniform, range or both");
     }
     if names.len() < words(value).count() {
         return Err("this node has the assignors uniform and range and loads no classes: name one of them or both");
@@ -64,7 +64,7 @@ fn offset_reset(value: &str) -> Result<(), &'static str> {
         Some(duration) => is_duration(duration),
         None => value == "latest" || value == "earliest",
     };
-    if fits { Ok(()) } else { Err("it must be latest, earliest or by_duration: and a duration such as PT1H30M") }
+    if fits { Ok(()) } else { Err("it must be latest, earliest or by_duration:DURATION, such as by_duration:PT1H30M") }
 }
 
 /// PnDTnHnMn.nS of ISO 8601, not negative, with at least one part.
@@ -121,14 +121,17 @@ pub fn client_patterns(value: &str) -> Result<Vec<(&'static str, Regex)>, Config
     let pattern = |word: &str| {
         let known = |key: &str| KEYS.into_iter().find(|known| *known == key.trim());
         let Some((key, expression)) = word.split_once('=').and_then(|(key, rest)| Some((known(key)?, rest))) else {
-            return Err(format!("clients are chosen by KEY=EXPRESSION, where KEY is one of {}", KEYS.join(", ")));
+            return Err(format!(
+                "a client match pattern must be KEY=EXPRESSION, where KEY is one of {}",
+                KEYS.join(", ")
+            ));
         };
         let whole = format!("^(?:{})$", expression.trim());
         let built = RegexBuilder::new(&whole).size_limit(COMPILED_BYTES_MAX).dfa_size_limit(COMPILED_BYTES_MAX).build();
         built.map(|regex| (key, regex)).map_err(|_| format!("what {key} is to match is no regular expression"))
     };
     if words(value).count() > PATTERNS_MAX {
-        return Err(format!("a subscription chooses its clients by at most {PATTERNS_MAX} expressions").into());
+        return Err(format!("a subscription can have at most {PATTERNS_MAX} client match patterns").into());
     }
     Ok(words(value).map(pattern).collect::<Result<_, String>>()?)
 }

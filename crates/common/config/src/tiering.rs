@@ -56,9 +56,11 @@ impl FromStr for Origin {
                 Ok(Origin { topic_id, leader_epoch: LeaderEpoch(epoch) })
             }
             _ => Err(format!(
-                "Invalid value {text} for configuration {}: `thalweg topic undelete` sets it, to a topic's id and a leader epoch",
+                "Invalid value {text} for configuration {}: expected a topic id and a leader epoch, as set by \
+                 `thalweg topic undelete`",
                 Origin::CONFIG
-            ).into()),
+            )
+            .into()),
         }
     }
 }
@@ -141,8 +143,8 @@ pub fn validate_tiering(
     }
     if words(&text("cleanup.policy")).any(|policy| policy != "delete") {
         return Err(
-            "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty list. \
-             The records of a compacted topic change on the disks: leave remote.storage.enable out."
+            "Remote log storage only supports topics with cleanup.policy=delete or cleanup.policy being an empty \
+             list. Compaction rewrites records on disk: do not set remote.storage.enable."
                 .into(),
         );
     }

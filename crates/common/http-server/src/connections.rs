@@ -191,13 +191,14 @@ impl Connections {
             return Ok(());
         }
         if self.count(|other| other.is_busy() && other.group() == address) >= connections_per_address {
-            let message = format!("{address} already uses {connections_per_address} connections; close some and retry");
+            let message =
+                format!("{address} already has {connections_per_address} active connections; close some and retry");
             return Err(Rejected::new(429, message));
         }
         if self.count(Connection::is_busy) >= connections {
             return Err(Rejected::new(
                 503,
-                format!("the server already serves {connections} connections; retry later"),
+                format!("the server already has {connections} active connections; retry later"),
             ));
         }
         Ok(())

@@ -40,7 +40,7 @@ pub enum ListenError {
     #[error("`{0}` is neither HOST:PORT nor https://HOST:PORT")]
     Scheme(String),
     /// The address is `https://`, and no certificate is configured.
-    #[error("{0} needs a private key and a certificate, and none is configured")]
+    #[error("{0} requires a private key and a certificate, but none is configured")]
     NoCertificate(String),
     /// The address could not be resolved.
     #[error("`{0}` is not HOST:PORT: {1}")]
@@ -89,7 +89,7 @@ impl Listener {
         let listener = socket.and_then(|socket| Listener::from_socket(socket, tls, options.limits.clone()));
         let listener = listener.map_err(|error| ListenError::Bind(address.to_owned(), error))?;
         if !is_local && options.users_log_in && !listener.is_secure() && !options.hides_passwords {
-            tracing::warn!(address, "passwords travel in clear text; use https:// unless a proxy terminates TLS");
+            tracing::warn!(address, "passwords are sent in cleartext; use https:// unless a proxy terminates TLS");
         }
         Ok(listener)
     }
@@ -190,7 +190,7 @@ impl fmt::Display for Listener {
 pub(crate) fn resolve(address: &str) -> io::Result<Vec<SocketAddr>> {
     match address.strip_prefix(':') {
         Some(port) => {
-            let port = port.parse().map_err(|_| io::Error::other("the port is not a number up to 65535"))?;
+            let port = port.parse().map_err(|_| io::Error::other("the port must be a number from 0 to 65535"))?;
             Ok(vec![(Ipv6Addr::UNSPECIFIED, port).into(), (Ipv4Addr::UNSPECIFIED, port).into()])
         }
         None => Ok(address.to_socket_addrs()?.collect()),

@@ -76,7 +76,7 @@ impl Drop for Service {
     fn drop(&mut self) {
         drop(self.stop.take());
         if self.thread.take().is_some_and(|thread| thread.join().is_err()) {
-            tracing::error!("the {} had panicked", self.name);
+            tracing::error!("the {} panicked", self.name);
         }
     }
 }

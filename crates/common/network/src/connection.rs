@@ -338,7 +338,7 @@ impl<S: Service> Connection<S> {
             Reply::Now(outgoing) => self.enqueue(Slot::Ready(outgoing)),
             Reply::Later(mut pending) => match pending.as_mut().poll(cx) {
                 Poll::Ready(Some(outgoing)) => self.enqueue(Slot::Ready(outgoing)),
-                Poll::Ready(None) => self.enqueue(Slot::Close("a reply was given up".to_owned())),
+                Poll::Ready(None) => self.enqueue(Slot::Close("a reply was abandoned".to_owned())),
                 Poll::Pending => self.enqueue(Slot::Waiting(pending)),
             },
             Reply::Undecided(undecided) => {
@@ -394,7 +394,7 @@ impl<S: Service> Connection<S> {
                     Poll::Pending => break,
                     Poll::Ready(Some(outgoing)) => outgoing,
                     Poll::Ready(None) => {
-                        *slot = Slot::Close("a reply was given up".to_owned());
+                        *slot = Slot::Close("a reply was abandoned".to_owned());
                         self.closing = true;
                         break;
                     }
@@ -427,7 +427,7 @@ impl<S: Service> Connection<S> {
             let held = self.held_until().map(|held| held.max(now + HELD_GRACE));
             let deadline = idle_max.map(|idle_max| self.idle_deadline(now, idle_max));
             if deadline.is_some_and(|deadline| deadline <= now) {
-                tracing::debug!(connection = self.cx.peer.id, "closed for inactivity");
+                tracing::debug!(connection = self.cx.peer.id, "closed idle connection");
                 return Poll::Ready(End::Quiet);
             }
             let Some(next) = held.into_iter().chain(deadline).min() else { return Poll::Pending };

@@ -39,7 +39,7 @@ pub enum HttpError {
     #[error("invalid request: {0}")]
     Invalid(#[from] hyper::http::Error),
     /// The URL is not `https://`.
-    #[error("{0} is not https://HOST[:PORT]/PATH")]
+    #[error("invalid URL {0}: expected https://HOST[:PORT]/PATH")]
     NotHttps(String),
     /// No connection could be opened.
     #[error("failed to connect: {}", root_cause(&**.0))]

@@ -105,7 +105,7 @@ impl Listener {
     /// When `loops` is 0.
     #[must_use]
     pub fn spread(self, loops: usize) -> (Acceptor, Vec<ConnectionLoop>) {
-        assert!(loops > 0, "connections need a loop to run on");
+        assert!(loops > 0, "at least one connection loop is required");
         let log = Arc::new(LogLimit::new());
         let (senders, receivers): (Vec<_>, Vec<_>) = (0..loops).map(|_| mpsc::channel(HANDOVER_MAX)).unzip();
         let connection_loop =
@@ -189,12 +189,12 @@ impl Acceptor {
                 match socket.accept().await {
                     Ok((stream, remote)) => {
                         if let Err(error) = self.hand_over(stream, remote, turn).await {
-                            self.warn(&format!("a connection from {remote} could not be set up: {error}"));
+                            self.warn(&format!("failed to set up a connection from {remote}: {error}"));
                         }
                         turn = turn.wrapping_add(1);
                     }
                     Err(error) => {
-                        self.warn(&format!("could not accept a connection: {error}"));
+                        self.warn(&format!("failed to accept a connection: {error}"));
                         tokio::time::sleep(ACCEPT_RETRY).await;
                     }
                 }
@@ -231,13 +231,16 @@ impl Acceptor {
         {
             // It is served as well without; a sandbox may allow nothing else.
             self.warn(&format!(
-                "the connection from {remote} goes on without the system's congestion control: {error}"
+                "failed to set the system's congestion control on the connection from {remote}; continuing: {error}"
             ));
         }
         let listener = Arc::clone(&self.options.name);
         let peer = Peer { id: next_connection_id(), remote, local, listener, certificate: None };
         let target = &self.loops[turn % self.loops.len()];
-        target.send(Accepted { stream, peer, slot }).await.map_err(|_| io::Error::other("its loop has ended"))
+        target
+            .send(Accepted { stream, peer, slot })
+            .await
+            .map_err(|_| io::Error::other("the connection loop has stopped"))
     }
 
     fn warn(&self, message: &str) {
@@ -283,7 +286,7 @@ impl ConnectionLoop {
             }
         };
         if tokio::time::timeout_at(deadline, drained).await.is_err() {
-            tracing::info!(listener = %self.options.name, connections = tasks.len(), "closing connections whose replies took too long");
+            tracing::info!(listener = %self.options.name, connections = tasks.len(), "timed out waiting for pending responses; closing connections");
             tasks.shutdown().await;
         }
     }
@@ -299,7 +302,7 @@ impl ConnectionLoop {
         let stream = match TcpStream::from_std(accepted.stream) {
             Ok(stream) => stream,
             Err(error) => {
-                tracing::warn!(%error, "a connection could not be registered with its loop");
+                tracing::warn!(%error, "failed to register a connection with its event loop");
                 return;
             }
         };
@@ -336,7 +339,7 @@ async fn shake_hands<S>(tls: &TlsServer, stream: TcpStream, peer: &Peer, wiring:
         Ok(transport) => Some(transport),
         // A controller without the brokers' certificates watches them by connections that say nothing.
         Err(error) if error.kind() == std::io::ErrorKind::TimedOut => {
-            tracing::debug!(listener = %peer.listener, remote = %peer.remote, "closed a connection: TLS took too long");
+            tracing::debug!(listener = %peer.listener, remote = %peer.remote, "closed a connection: TLS handshake timed out");
             None
         }
         Err(error) => {
@@ -352,7 +355,7 @@ fn report(ended: Result<(), tokio::task::JoinError>) {
     if let Err(error) = ended
         && error.is_panic()
     {
-        tracing::error!(%error, "a connection's task broke an invariant; its connection is closed");
+        tracing::error!(%error, "a connection's task broke an invariant (panicked); closed the connection");
     }
 }
 

@@ -44,7 +44,11 @@ impl fmt::Display for HeaderError {
         match self {
             HeaderError::UnknownKey { key } => write!(f, "API key {key} does not exist"),
             HeaderError::UnsupportedVersion { key, version, .. } => {
-                write!(f, "API {} has no version {version}", ApiKey::from_code(*key).map_or("?", ApiKey::name))
+                write!(
+                    f,
+                    "API {} does not support version {version}",
+                    ApiKey::from_code(*key).map_or("?", ApiKey::name)
+                )
             }
             HeaderError::Malformed(error) => write!(f, "the request header is malformed: {error}"),
         }

@@ -178,7 +178,7 @@ impl BatchBuilder {
     /// As [`BatchBuilder::build`].
     #[must_use]
     pub fn build_in(&self, scratch: &mut Scratch) -> Vec<u8> {
-        assert!(self.count > 0, "a batch needs a record");
+        assert!(self.count > 0, "a batch must contain at least one record");
         let options = &self.options;
         let room = if options.compression.codec == Codec::None { self.records.len() } else { self.records.len() / 2 };
         let mut bytes = Vec::with_capacity(BATCH_OVERHEAD + room);

@@ -122,7 +122,7 @@ pub enum CompressError {
     #[error("the compression codec is unknown")]
     UnknownCodec,
     /// The compressed bytes are damaged.
-    #[error("the {0} bytes cannot be decompressed")]
+    #[error("failed to decompress the {0} data")]
     Corrupt(&'static str),
     /// More would come out than is allowed (S16).
     #[error("the records decompress to more than {0} bytes")]

@@ -42,7 +42,7 @@ pub enum BatchError {
     #[error("message format {0} is not supported, only 2 is")]
     UnsupportedMagic(u8),
     /// The checksum does not match: the bytes were damaged.
-    #[error("the checksum is {stored:#010x} but the bytes give {computed:#010x}")]
+    #[error("checksum mismatch: stored {stored:#010x}, computed {computed:#010x}")]
     Checksum {
         /// In the header.
         stored: u32,

@@ -129,7 +129,7 @@ impl ValidBatch<'_> {
     /// How its records are compressed.
     #[must_use]
     pub fn codec(&self) -> Codec {
-        self.header.codec().expect("validation knows the codec")
+        self.header.codec().expect("the codec was checked during validation")
     }
 
     /// The header's bytes with base offset and leader epoch set. The checksum covers neither.
@@ -183,10 +183,10 @@ pub fn validate<'a>(
 ) -> Result<ValidBatch<'a>, Rejection> {
     let (batch, rest) = BatchView::parse(bytes)?;
     if !rest.is_empty() {
-        return Err(Rejection::invalid("a partition of a Produce request holds exactly one record batch"));
+        return Err(Rejection::invalid("a Produce request must contain exactly one record batch per partition"));
     }
     if batch.header.base_offset != Offset::ZERO {
-        let why = format!("the base offset of a produced batch is 0, not {}", batch.header.base_offset);
+        let why = format!("the base offset of a produced batch must be 0, not {}", batch.header.base_offset);
         return Err(Rejection::invalid(why));
     }
     if batch.header.size > policy.batch_bytes_max {
@@ -201,7 +201,7 @@ pub fn validate<'a>(
 }
 
 fn too_large(size: usize, policy: &ProducePolicy) -> Rejection {
-    let why = format!("the batch of {size} bytes is over max.message.bytes, {}", policy.batch_bytes_max);
+    let why = format!("the batch of {size} bytes exceeds max.message.bytes ({})", policy.batch_bytes_max);
     Rejection::new(ErrorCode::MessageTooLarge, why)
 }
 
@@ -219,8 +219,10 @@ fn check_header(header: &BatchHeader) -> Result<Codec, Rejection> {
         return Err(Rejection::invalid("a producer may not set a delete horizon"));
     }
     if header.record_count <= 0 || header.last_offset_delta != header.record_count - 1 {
-        let why =
-            format!("{} records cannot have the last offset delta {}", header.record_count, header.last_offset_delta);
+        let why = format!(
+            "record count {} does not match last offset delta {}",
+            header.record_count, header.last_offset_delta
+        );
         return Err(Rejection::invalid(why));
     }
     if header.has_producer_id() {
@@ -232,7 +234,7 @@ fn check_header(header: &BatchHeader) -> Result<Codec, Rejection> {
             return Err(Rejection::invalid(why));
         }
     } else if header.is_transactional() {
-        return Err(Rejection::invalid("a transactional batch needs a producer id"));
+        return Err(Rejection::invalid("a transactional batch requires a producer ID"));
     }
     header.codec().ok_or_else(|| CompressError::UnknownCodec.into())
 }

@@ -106,9 +106,7 @@ impl LogLevels {
         } else if self.own.len() < OWN_LEVELS_MAX || self.own.contains_key(logger) {
             self.own.insert(logger.to_owned(), parsed);
         } else {
-            return Err(
-                format!("{OWN_LEVELS_MAX} loggers have a level of their own already: take some back first").into()
-            );
+            return Err(format!("at most {OWN_LEVELS_MAX} loggers can have a level override: remove some first").into());
         }
         Ok(())
     }

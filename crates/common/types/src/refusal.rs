@@ -20,7 +20,7 @@ impl Refusal {
     /// When `code` is [`ErrorCode::None`]: a refusal without an error would read as success.
     #[must_use]
     pub fn new(code: ErrorCode, message: impl Into<Cow<'static, str>>) -> Self {
-        assert!(code != ErrorCode::None, "a refusal needs an error code");
+        assert!(code != ErrorCode::None, "an error must have a code other than NONE");
         Self { code, message: message.into() }
     }
 }

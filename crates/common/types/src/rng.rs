@@ -40,7 +40,7 @@ impl SeededRng {
     /// # Panics
     /// When `bound` is 0: there is no such number.
     pub fn below(&mut self, bound: u64) -> u64 {
-        assert!(bound > 0, "no number is below 0");
+        assert!(bound > 0, "the bound must be greater than 0");
         let zone = u64::MAX - (u64::MAX % bound);
         loop {
             let x = self.next_u64();

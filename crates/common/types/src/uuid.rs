@@ -87,7 +87,7 @@ pub struct ParseUuidError(String);
 
 impl fmt::Display for ParseUuidError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "`{}` is not an id: 22 characters of URL-safe base64 are needed", self.0.escape_debug())
+        write!(f, "`{}` is not a valid ID: expected 22 characters of URL-safe base64", self.0.escape_debug())
     }
 }
 

@@ -40,8 +40,8 @@ pub enum RecordError {
 impl fmt::Display for RecordError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            RecordError::NoKind => f.write_str("the key is too short to say its kind"),
-            RecordError::OtherKind(kind) => write!(f, "records of kind {kind} are not kept"),
+            RecordError::NoKind => f.write_str("the key is too short to contain a record type"),
+            RecordError::OtherKind(kind) => write!(f, "records of type {kind} are not stored"),
             RecordError::Corrupt { message, why } => write!(f, "{message} cannot be read: {why}"),
         }
     }

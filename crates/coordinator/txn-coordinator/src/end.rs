@@ -33,7 +33,7 @@ impl Transactions {
         let checked = match self.entries.get(&end.id) {
             Some(entry) if end.client_version >= 2 => check(entry, end.producer, end.outcome),
             Some(entry) => check_without_bump(entry, end.producer, end.outcome),
-            None => Err(Refusal::new(ErrorCode::InvalidProducerIdMapping, "the transactional id is not known")),
+            None => Err(Refusal::new(ErrorCode::InvalidProducerIdMapping, "unknown transactional ID")),
         };
         let reply = checked.map(|answer| match answer {
             Answer::Ends => self.prepare(now, end, effects),
@@ -175,7 +175,9 @@ fn invalid_state(entry: &Entry, outcome: Outcome) -> Refusal {
 
 fn fenced(entry: &Entry, (id, epoch): Transaction) -> Refusal {
     let (current, newest) = entry.producer;
-    let why = format!("producer {id} with epoch {epoch} may not write any more: producer {current} has epoch {newest}");
+    let why = format!(
+        "producer {id} with epoch {epoch} is fenced and cannot write any more: producer {current} has epoch {newest}"
+    );
     Refusal::new(ErrorCode::ProducerFenced, why)
 }
 
@@ -184,7 +186,7 @@ fn check(entry: &Entry, producer: Transaction, outcome: Outcome) -> Result<Answe
     let ((id, epoch), (known_id, known_epoch)) = (producer, entry.producer);
     let got_another = known_id != id && entry.previous_id == id && known_epoch == ProducerEpoch(0);
     if known_id != id && !got_another {
-        let why = format!("producer {id} is not the one of its transactional id");
+        let why = format!("producer {id} is not assigned to this transactional ID");
         return Err(Refusal::new(ErrorCode::InvalidProducerIdMapping, why));
     }
     let is_current = known_id == id && known_epoch == epoch;
@@ -209,7 +211,7 @@ fn check(entry: &Entry, producer: Transaction, outcome: Outcome) -> Result<Answe
 /// The rules for clients that keep their epoch.
 fn check_without_bump(entry: &Entry, producer: Transaction, outcome: Outcome) -> Result<Answer, Refusal> {
     if entry.producer.0 != producer.0 {
-        let why = format!("producer {} is not the one of its transactional id", producer.0);
+        let why = format!("producer {} is not assigned to this transactional ID", producer.0);
         return Err(Refusal::new(ErrorCode::InvalidProducerIdMapping, why));
     }
     if entry.producer.1 != producer.1 {

@@ -105,8 +105,8 @@ fn next(entry: &Entry, known: Option<Transaction>) -> Result<Next, Refusal> {
         Ok(Next::Same)
     } else {
         let why = format!(
-            "producer {known_id} with epoch {known_epoch} was replaced by producer {id} with epoch {epoch}: another one \
-             has started with its transactional id"
+            "producer {known_id} with epoch {known_epoch} was fenced by producer {id} with epoch {epoch}: another one \
+             started with the same transactional ID"
         );
         Err(Refusal::new(ErrorCode::ProducerFenced, why))
     }

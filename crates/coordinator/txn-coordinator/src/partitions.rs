@@ -26,10 +26,7 @@ impl Transactions {
         }
         let entry = match self.of_producer(&add.id, add.producer) {
             Err(refusal) if add.is_of_leader() && self.is_behind(&add.id, add.producer) => {
-                let why = format!(
-                    "another coordinator knows more of the transactional id than this one: {}",
-                    refusal.message
-                );
+                let why = format!("another coordinator has newer state for this transactional ID: {}", refusal.message);
                 return effects.reply(ticket, Err(Refusal::new(ErrorCode::NotCoordinator, why)));
             }
             Ok(entry) => entry,
@@ -68,12 +65,12 @@ impl Transactions {
     fn of_producer(&self, id: &str, (producer_id, epoch): Transaction) -> Result<&Entry, Refusal> {
         let entry = self.entries.get(id).filter(|entry| entry.producer.0 == producer_id);
         let Some(entry) = entry else {
-            let why = format!("producer {producer_id} is not the one of its transactional id");
+            let why = format!("producer {producer_id} is not assigned to this transactional ID");
             return Err(Refusal::new(ErrorCode::InvalidProducerIdMapping, why));
         };
         // The last epoch of an id is there to fence the one before: nobody writes with it.
         if entry.producer.1 != epoch || entry.state.is_prepared() {
-            let why = format!("producer {producer_id} has epoch {} by now, not {epoch}", entry.producer.1);
+            let why = format!("the current epoch of producer {producer_id} is {}, not {epoch}", entry.producer.1);
             return Err(Refusal::new(ErrorCode::ProducerFenced, why));
         }
         Ok(entry)

@@ -88,7 +88,7 @@ impl Controller {
         let acl = acl.ok_or_else(|| unsuitable(codes))?;
         acl.check()?;
         if acl.has_host_range() && !self.version().has_host_ranges() {
-            let why = format!("The host {} is a range, which needs metadata.version 4.4-IV1", acl.host);
+            let why = format!("The host {} is an address range, which requires metadata.version 4.4-IV1", acl.host);
             return Err(Refusal::new(ErrorCode::UnsupportedVersion, why));
         }
         Ok(acl)
@@ -104,7 +104,7 @@ fn unsuitable([kind, pattern, operation, permission]: [i8; 4]) -> Refusal {
         (Permission::from_code(permission).is_none(), "permissionType", permission),
     ];
     let wrong = words.into_iter().find(|(is_wrong, ..)| *is_wrong);
-    let (_, field, code) = wrong.expect("an ACL of known words is one");
+    let (_, field, code) = wrong.expect("an invalid ACL has at least one unknown code");
     let name = match code {
         1 => "ANY".to_owned(),
         2 => "MATCH".to_owned(),
@@ -114,7 +114,7 @@ fn unsuitable([kind, pattern, operation, permission]: [i8; 4]) -> Refusal {
 }
 
 fn too_many() -> Refusal {
-    let why = format!("one request adds or removes at most {CHANGES_MAX} ACLs: send several");
+    let why = format!("a request can add or remove at most {CHANGES_MAX} ACLs: split it into several requests");
     Refusal::new(ErrorCode::InvalidRequest, why)
 }
 
@@ -122,7 +122,7 @@ fn filter(asked: &DeleteAclsFilter<'_>) -> Result<Filter, Refusal> {
     let codes = [asked.resource_type_filter, asked.pattern_type_filter, asked.operation, asked.permission_type];
     let text = |text: &Option<Cow<'_, str>>| text.as_deref().map(Box::from);
     let texts = [&asked.resource_name_filter, &asked.principal_filter, &asked.host_filter].map(text);
-    let unknown = || Refusal::new(ErrorCode::InvalidRequest, "The filter has an element of unknown kind");
+    let unknown = || Refusal::new(ErrorCode::InvalidRequest, "The filter contains an unknown element");
     Filter::from_codes(codes, texts).ok_or_else(unknown)
 }
 

@@ -50,8 +50,10 @@ impl Controller {
         log_end: Offset,
     ) -> Result<Decision<BrokerRegistrationResponse>, Refusal> {
         if request.cluster_id != self.settings.cluster_id {
-            let why =
-                format!("this is cluster {}, the broker belongs to {}", self.settings.cluster_id, request.cluster_id);
+            let why = format!(
+                "cluster ID mismatch: expected {}, but the broker has {}",
+                self.settings.cluster_id, request.cluster_id
+            );
             return Err(Refusal::new(ErrorCode::InconsistentClusterId, why));
         }
         let node = NodeId(request.broker_id);
@@ -66,7 +68,7 @@ impl Controller {
             }
             // Once it is fenced its session says nothing: it has stopped, or was seen to have gone.
             Some(known) if !known.is_fenced() && self.sessions.get(&node).is_some_and(|until| *until > now) => {
-                let why = format!("broker {node} is registered already, and its session has not expired");
+                let why = format!("broker {node} is already registered, and its session has not expired");
                 return Err(Refusal::new(ErrorCode::DuplicateBrokerRegistration, why));
             }
             _ => {}

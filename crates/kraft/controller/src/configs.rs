@@ -184,7 +184,7 @@ impl Controller {
                 let before = self.current(kind, name);
                 let origin = values.get(Origin::CONFIG);
                 if origin.is_some() && origin != before.get(Origin::CONFIG) {
-                    return Err(invalid(format!("{} can only be given to a topic that is being made", Origin::CONFIG)));
+                    return Err(invalid(format!("{} can only be set when a topic is created", Origin::CONFIG)));
                 }
                 InternalTopic::named(name).map_or(Ok(()), |internal| internal.check_configs(&before, values))?;
                 validate_topic(values)
@@ -309,7 +309,8 @@ impl Controller {
             let breaks_rule = if name.is_empty() { is_known && !is_set } else { is_set };
             if breaks_rule {
                 let why = format!(
-                    "With {ELIGIBLE_REPLICAS} all brokers have one {MIN_ISR}: set it for the whole cluster, and do not remove it there."
+                    "With {ELIGIBLE_REPLICAS} enabled, {MIN_ISR} must be set cluster-wide: it cannot be set per \
+                     broker or removed."
                 );
                 return Err(Refusal::new(ErrorCode::InvalidConfig, why));
             }

@@ -34,7 +34,7 @@ impl Controller {
     ) -> Result<Decision<UnregisterControllerResponse<'static>>, Refusal> {
         let node = NodeId(request.controller_id);
         if !self.version().has_controller_unregistration() {
-            let why = "controllers can be unregistered from metadata.version 4.4-IV2 on: raise it first";
+            let why = "unregistering a controller requires metadata.version 4.4-IV2 or later: upgrade it first";
             return Err(Refusal::new(ErrorCode::UnsupportedVersion, why));
         }
         if self.image.controller(node).is_none() {

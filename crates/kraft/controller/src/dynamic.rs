@@ -12,7 +12,7 @@ impl Controller {
             if number >= least { Ok(()) } else { Err(format!("{key} must be at least {least} on a running broker")) }
         };
         match key {
-            "log.retention.ms" if number == 0 => Err(format!("{key} is not 0: set it to -1 for no limit").into()),
+            "log.retention.ms" if number == 0 => Err(format!("{key} must not be 0: set it to -1 for no limit").into()),
             "log.roll.jitter.ms" => Ok(at_least(0)?),
             "log.roll.ms" | "max.connection.creation.rate" | "max.connections" | "max.connections.per.ip" => {
                 Ok(at_least(1)?)
@@ -39,10 +39,7 @@ impl Controller {
         let text = dynamic(name).or_else(|| dynamic("")).or(file).or(default);
         let Some(now) = text.and_then(|text| text.trim().parse::<i64>().ok()) else { return Ok(()) };
         if number < 1 || number < now / 2 || number > now.saturating_mul(2) {
-            return Err(format!(
-                "{key} is {now}: it can change to no less than half and no more than twice of that at a time"
-            )
-            .into());
+            return Err(format!("{key} is {now}: a single update can at most halve or double it").into());
         }
         Ok(())
     }
@@ -55,12 +52,12 @@ fn check_words(key: &str, value: &str) -> Result<(), ConfigError> {
     };
     match key {
         "max.connections.per.ip.overrides" if !words(value).all(is_count) => {
-            Err(format!("{key} is a list of ADDRESS:COUNT, which `{value}` is not").into())
+            Err(format!("{key} must be a list of ADDRESS:COUNT, got `{value}`").into())
         }
         "log.cleanup.policy" => {
             let all: Vec<&str> = words(value).collect();
             let repeated = all.iter().enumerate().any(|(at, word)| all[..at].contains(word));
-            if repeated { Err(format!("{key} names a policy twice").into()) } else { Ok(()) }
+            if repeated { Err(format!("{key} contains a duplicate policy").into()) } else { Ok(()) }
         }
         _ => Ok(()),
     }

@@ -92,7 +92,7 @@ impl Controller {
             return Ok(());
         }
         if name == KRAFT_VERSION && level < kraft_version {
-            return invalid("Can't downgrade kraft.version: the voters of a dynamic quorum are in its log.".into());
+            return invalid("Can't downgrade kraft.version: a dynamic quorum stores its voters in the log.".into());
         }
         let Some(supported) = supported_feature(name) else {
             return invalid(format!("The controller does not support the given feature {name}."));
@@ -134,7 +134,7 @@ impl Controller {
             Err(Refusal::new(ErrorCode::InvalidUpdateVersion, why))
         };
         if name == ELIGIBLE_REPLICAS && level > 0 && !next_version.has_elr() {
-            return invalid("It needs metadata.version 4.0-IV1 or later: raise that first.".into());
+            return invalid("It requires metadata.version 4.0-IV1 or later: upgrade that first.".into());
         }
         let brokers = self.image.brokers().map(|broker| {
             let known = broker.record.features.iter().find(|feature| feature.name == name);

@@ -203,7 +203,7 @@ impl Controller {
         self.check_broker(NodeId(request.broker_id), BrokerEpoch(request.broker_epoch))?;
         let first = self.image.next_producer_id();
         let Some(next_producer_id) = first.checked_add(i64::from(PRODUCER_ID_BLOCK)) else {
-            let why = "all producer ids are given out";
+            let why = "producer IDs are exhausted";
             return Err(Refusal::new(types::ErrorCode::UnknownServerError, why));
         };
         let record = ProducerIdsRecord {

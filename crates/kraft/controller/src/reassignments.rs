@@ -85,7 +85,7 @@ impl Controller {
         let settled = settled(partition);
         let factor = partition.replicas.iter().filter(|node| !partition.removing.contains(node)).count();
         if wanted.len() != factor && !may_change_factor {
-            let why = format!("the partition has {factor} replicas, the reassignment {}", wanted.len());
+            let why = format!("the reassignment would change the replication factor from {factor} to {}", wanted.len());
             return Err(Refusal::new(ErrorCode::InvalidReplicationFactor, why));
         }
         let missing = |of: &[NodeId], from: &[NodeId]| -> Vec<NodeId> {
@@ -158,7 +158,7 @@ fn cancelled(partition: &PartitionRegistration) -> Result<Wish, Refusal> {
     let is_left = |node: &NodeId| all.iter().any(|(left, _)| left == node);
     let isr: Vec<NodeId> = partition.isr.iter().copied().filter(is_left).collect();
     if isr.is_empty() {
-        let why = "the reassignment cannot be cancelled: none of the replicas from before is in sync";
+        let why = "cannot cancel the reassignment: none of the original replicas is in sync";
         return Err(Refusal::new(ErrorCode::InvalidReplicaAssignment, why));
     }
     let replicas = Some(Replicas { all, adding: Vec::new(), removing: Vec::new() });

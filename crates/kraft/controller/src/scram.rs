@@ -107,7 +107,7 @@ fn check(user: &str, mechanism: i8) -> Result<ScramHash, Refusal> {
     }
     // S37: as such a user somebody would be taken for everybody. Kafka lets them be made.
     if ["*", "ANONYMOUS"].contains(&user) {
-        let why = format!("{user} stands for other users and cannot log in: take another name");
+        let why = format!("{user} is a reserved name and cannot be used to log in: choose another name");
         return Err(Refusal::new(ErrorCode::UnacceptableCredential, why));
     }
     let unknown = || Refusal::new(ErrorCode::UnsupportedSaslMechanism, "Unknown SCRAM mechanism");

@@ -168,10 +168,11 @@ impl Controller {
 
     /// The token of a secret. Every token is compared, so that the time tells nothing.
     fn token_of(&self, secret: &[u8]) -> Result<(&TokenRules, &DelegationTokenRecord<'static>), Refusal> {
-        let disabled = || refusal(ErrorCode::DelegationTokenAuthDisabled, "this cluster has no delegation tokens");
+        let disabled =
+            || refusal(ErrorCode::DelegationTokenAuthDisabled, "delegation tokens are not enabled on this cluster");
         let rules = self.settings.tokens.as_ref().ok_or_else(disabled)?;
         let found = self.image.delegation_tokens().filter(|token| rules.key.is_of(&token.token_id, secret)).last();
-        let unknown = || refusal(ErrorCode::DelegationTokenNotFound, "no token has this secret");
+        let unknown = || refusal(ErrorCode::DelegationTokenNotFound, "no delegation token matches this HMAC");
         Ok((rules, found.ok_or_else(unknown)?))
     }
 }
@@ -193,7 +194,7 @@ fn is_over(token: &DelegationTokenRecord<'_>, now: Timestamp) -> bool {
 
 fn check_not_over(token: &DelegationTokenRecord<'_>, now: Timestamp) -> Result<(), Refusal> {
     match is_over(token, now) {
-        true => Err(refusal(ErrorCode::DelegationTokenExpired, "the token's time is over")),
+        true => Err(refusal(ErrorCode::DelegationTokenExpired, "the delegation token has expired")),
         false => Ok(()),
     }
 }
@@ -203,7 +204,7 @@ fn check_may_change(token: &DelegationTokenRecord<'_>, who: &str) -> Result<(), 
     if token.owner == who || token.renewers.iter().any(|renewer| renewer == who) {
         return Ok(());
     }
-    Err(refusal(ErrorCode::DelegationTokenOwnerMismatch, "the token is another user's"))
+    Err(refusal(ErrorCode::DelegationTokenOwnerMismatch, "only the token's owner or a renewer can change it"))
 }
 
 fn ending_in(token: &DelegationTokenRecord<'static>, now: Timestamp, millis: i64) -> DelegationTokenRecord<'static> {

@@ -42,7 +42,7 @@ impl Loaded {
             return Ok(());
         }
         let cure = match is_static {
-            true => "take them out again, and make the quorum dynamic",
+            true => "remove them again, and upgrade to a dynamic quorum",
             false => "replace that line by controller.quorum.bootstrap.servers",
         };
         Err(format!(

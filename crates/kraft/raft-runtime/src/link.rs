@@ -121,7 +121,7 @@ impl ControllerLink {
     /// Sends this broker's heartbeat to every other voter and ignores the responses. Keeps the session alive while this
     /// node is unsure which controller is active.
     pub fn broadcast_heartbeat(&self, version: i16, request: &BrokerHeartbeatRequest, timeout: Duration) {
-        let outbound = Outbound::new(request, version, timeout).expect("a heartbeat fits its version");
+        let outbound = Outbound::new(request, version, timeout).expect("a heartbeat can be encoded in its version");
         let status = self.quorum.status.load();
         let others = status.voters.iter().filter(|voter| voter.node != self.quorum.node);
         for address in others.filter_map(|voter| voter.address.as_ref()) {
@@ -196,7 +196,7 @@ impl ControllerLink {
         status.leader_address.map(|address| (status.leader, address)).ok_or_else(|| {
             Refusal::new(
                 ErrorCode::NotController,
-                "there is no active controller: no majority of its voters is reached",
+                "there is no active controller: a majority of the voters is unreachable",
             )
         })
     }
@@ -313,5 +313,5 @@ fn no_answer(address: &Address, error: &PeerError) -> Refusal {
         PeerError::Silent => ErrorCode::RequestTimedOut,
         PeerError::Gone | PeerError::Broken(_) => ErrorCode::NotController,
     };
-    Refusal::new(code, format!("the active controller at {address} gave no answer: {error}"))
+    Refusal::new(code, format!("no response from the active controller at {address}: {error}"))
 }

@@ -72,7 +72,7 @@ impl Released {
             ))),
             Released::UpTo(reached) if reached.epoch > awaited.epoch => Some(Err(Refusal::new(
                 ErrorCode::NotController,
-                "another controller leads since the change was decided; it may still have taken effect",
+                "the active controller changed while the change was in progress; it may still have taken effect",
             ))),
             Released::UpTo(reached) => (reached.end >= awaited.end).then_some(Ok(())),
         }

@@ -168,7 +168,7 @@ impl MetadataQuorum {
         self.carry_out(inner, out)?;
         let leads = inner.quorum.is_leader();
         if led && !leads {
-            tracing::info!(epoch = %inner.quorum.epoch(), "this node's controller is no longer the active one");
+            tracing::info!(epoch = %inner.quorum.epoch(), "this node is no longer the active controller");
         }
         if inner.quorum.epoch() > epoch {
             self.publisher.depose(inner.quorum.epoch());
@@ -192,7 +192,7 @@ impl MetadataQuorum {
         }
         inner.controller.begin_sessions(self.around.clock.monotonic(), self.node, inner.quorum.last_leader());
         if !inner.quorum.is_alone() {
-            tracing::info!(%epoch, "this node's controller is the active one now");
+            tracing::info!(%epoch, "this node is now the active controller");
         }
         let records = inner.controller.activation(&inner.bootstrap);
         let frames = super::encode(&records).map_err(|why| self.unreadable(why))?;
@@ -231,7 +231,7 @@ impl MetadataQuorum {
                     respond(inner, request, Response::Fetch(response));
                 }
                 Output::Load { from, snapshot } => {
-                    tracing::info!(snapshot = snapshot.file_name(), %from, "the metadata is loaded from a snapshot of the leader");
+                    tracing::info!(snapshot = snapshot.file_name(), %from, "loading metadata from the leader's snapshot");
                     inner.loading.clear();
                     self.ask_for_part(inner, from, snapshot);
                 }
@@ -259,7 +259,7 @@ impl MetadataQuorum {
         inner.unsynced = true;
         inner.log.append_as_follower(now, bytes).map_err(|error| match error {
             partition_log::AppendError::Offline(error) => error,
-            other => panic!("{}: a batch of the quorum was refused: {other}", self.dir.display()),
+            other => panic!("{}: failed to append a Raft batch: {other}", self.dir.display()),
         })?;
         if !inner.quorum.is_leader() {
             let entries = entries(bytes).map_err(|why| self.unreadable(why))?;
@@ -349,7 +349,7 @@ impl MetadataQuorum {
         }
         let bytes = std::mem::take(&mut inner.loading);
         let Some((image, voters)) = image_of(&bytes, snapshot) else {
-            tracing::error!(snapshot = snapshot.file_name(), "a snapshot that came from the leader cannot be read");
+            tracing::error!(snapshot = snapshot.file_name(), "failed to read the snapshot received from the leader");
             return self.step(inner, Input::NotLoaded);
         };
         let path = self.dir.join(snapshot.file_name());

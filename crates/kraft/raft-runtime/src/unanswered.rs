@@ -48,7 +48,7 @@ impl Unanswered {
         // A voter of a static quorum is also a bootstrap server, so it may be here twice.
         let whys: BTreeSet<&str> = failures.values().map(|failure| &*failure.message).collect();
         let whys: String = whys.into_iter().flat_map(|why| [why, "; "]).collect();
-        Refusal::new(code, format!("no active controller is found: {whys}{cure}"))
+        Refusal::new(code, format!("no active controller found: {whys}{cure}"))
     }
 
     fn keep(&self, node: NodeId, failure: Refusal) {

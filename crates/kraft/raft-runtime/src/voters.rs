@@ -115,8 +115,10 @@ impl MetadataQuorum {
         timeout: Duration,
     ) -> Result<(i16, i16), Refusal> {
         let Some(endpoint) = endpoints.iter().find(|endpoint| endpoint.name == self.listener) else {
-            let why =
-                format!("voter {voter} has no endpoint for listener {}: name it so on all controllers", self.listener);
+            let why = format!(
+                "voter {voter} has no endpoint for listener {}: use this listener name on all controllers",
+                self.listener
+            );
             return Err(Refusal::new(ErrorCode::InvalidRequest, why));
         };
         let address = Address { host: endpoint.host.clone(), port: endpoint.port };
@@ -131,8 +133,9 @@ impl MetadataQuorum {
             (votes, found.map(|feature| (feature.min_version, feature.max_version)))
         });
         let (votes, levels) = answer.await.map_err(|error| {
-            let why =
-                format!("voter {voter} cannot be reached at {address}, where all controllers must reach it: {error}");
+            let why = format!(
+                "voter {voter} is unreachable at {address}, which all controllers must be able to reach: {error}"
+            );
             Refusal::new(ErrorCode::RequestTimedOut, why)
         })?;
         if !votes {
@@ -154,7 +157,8 @@ impl MetadataQuorum {
                 Ok(Ok(Response::ChangeVoters(outcome))) => outcome,
                 Ok(_) => VoterOutcome::NotLeader,
                 Err(_) => {
-                    let why = "the voters' record is written and no majority has it yet; it may still take effect";
+                    let why = "the voter change was written but is not yet replicated to a majority; it may still take \
+                         effect";
                     return Err(Refusal::new(ErrorCode::RequestTimedOut, why));
                 }
             };
@@ -183,10 +187,11 @@ fn subject(change: &VoterChange) -> (NodeId, Uuid) {
 /// Why a change was not made, with Kafka's code for it.
 fn refusal(node: NodeId, directory: Uuid, outcome: VoterOutcome) -> Refusal {
     let (code, why) = match outcome {
-        VoterOutcome::Done => unreachable!("what is done is not refused"),
-        VoterOutcome::NotLeader => {
-            (ErrorCode::NotLeaderOrFollower, "this controller does not lead the quorum: ask the active one".to_owned())
-        }
+        VoterOutcome::Done => unreachable!("a successful voter change is not an error"),
+        VoterOutcome::NotLeader => (
+            ErrorCode::NotLeaderOrFollower,
+            "this controller is not the quorum leader: send the request to the active controller".to_owned(),
+        ),
         VoterOutcome::Busy => {
             (ErrorCode::RequestTimedOut, "an earlier change of the voters is not committed yet: ask again".to_owned())
         }
@@ -203,17 +208,17 @@ fn refusal(node: NodeId, directory: Uuid, outcome: VoterOutcome) -> Refusal {
         }
         VoterOutcome::Duplicate => (
             ErrorCode::DuplicateVoter,
-            format!("there is a voter {node} already: remove it first if its disk was replaced"),
+            format!("voter {node} already exists: remove it first if its disk was replaced"),
         ),
         VoterOutcome::Unknown => {
             (ErrorCode::VoterNotFound, format!("there is no voter {node} with directory {directory}"))
         }
         VoterOutcome::NoMajority => {
-            let why = format!("without voter {node} no majority of the voters would be left that can be reached");
+            let why = format!("removing voter {node} would leave the quorum without a reachable majority");
             (ErrorCode::InvalidRequest, why)
         }
         VoterOutcome::Unprepared => {
-            let why = "a voter has not said yet that it runs kraft.version 1: start all controllers, and ask again";
+            let why = "a voter has not yet reported support for kraft.version 1: start all controllers and retry";
             (ErrorCode::InvalidUpdateVersion, why.to_owned())
         }
     };

@@ -117,7 +117,7 @@ fn voter_change(nodes: &Nodes, change: &VoterChange) -> (Outbound, Kind) {
         VoterChange::Update { epoch, voter } => {
             (encode(&update_request(nodes, *epoch, voter), 0, CHANGE_TIMEOUT), Kind::UpdateVoter)
         }
-        VoterChange::Upgrade => unreachable!("no node asks another one to make its quorum dynamic"),
+        VoterChange::Upgrade => unreachable!("a node never sends a quorum upgrade request to another one"),
     }
 }
 

@@ -77,15 +77,15 @@ impl ElectionState {
             serde_json::from_str(text).map_err(|error| QuorumStateError(error.to_string()))?;
         let number = |key: &str| {
             let number = map.get(key).and_then(Value::as_i64).and_then(|number| i32::try_from(number).ok());
-            number.ok_or_else(|| QuorumStateError(format!("{key} is missing or no number")))
+            number.ok_or_else(|| QuorumStateError(format!("{key} is missing or not a number")))
         };
         let version = number("data_version")?;
         if !(0..=1).contains(&version) {
-            return Err(wrong("its data_version is neither 0 nor 1"));
+            return Err(wrong("data_version must be 0 or 1"));
         }
         let node = |id: i32| (id >= 0).then_some(NodeId(id));
         let directory = map.get("votedDirectoryId").and_then(Value::as_str).unwrap_or("AAAAAAAAAAAAAAAAAAAAAA");
-        let directory: Uuid = directory.parse().map_err(|_| wrong("votedDirectoryId is no id"))?;
+        let directory: Uuid = directory.parse().map_err(|_| wrong("votedDirectoryId is not a valid ID"))?;
         let voters = map.get("currentVoters").and_then(Value::as_array);
         let voters = voters.into_iter().flatten().filter_map(|voter| voter.get("voterId")?.as_i64());
         Ok(ElectionState {

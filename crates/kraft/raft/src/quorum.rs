@@ -549,8 +549,8 @@ impl Quorum {
     /// # Panics
     /// When this node is not the leader, or `values` is empty.
     pub fn append(&mut self, now: Timestamp, values: &[Vec<u8>], out: &mut Vec<Output>) -> Offset {
-        assert!(self.is_leader(), "node {} appends and is not the leader", self.me());
-        assert!(!values.is_empty(), "a batch needs a record");
+        assert!(self.is_leader(), "node {} tried to append but is not the leader", self.me());
+        assert!(!values.is_empty(), "a batch must contain at least one record");
         let mut batch = self.builder(false);
         for value in values {
             batch.append(&NewRecord { timestamp: now, key: None, value: Some(value), headers: &[] });

@@ -57,13 +57,13 @@ impl From<EpochEnd> for SnapshotId {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum SnapshotError {
     /// A batch is damaged.
-    #[error("a batch is damaged: {0}")]
+    #[error("corrupt batch: {0}")]
     Batch(#[from] BatchError),
     /// A control record is malformed.
     #[error(transparent)]
     Control(#[from] MalformedControl),
     /// There is no footer: the snapshot was not written to its end.
-    #[error("it does not end in a footer: it was not finished")]
+    #[error("the snapshot is incomplete: it has no footer")]
     Unfinished,
 }
 

@@ -55,7 +55,7 @@ impl VoterHistory {
 
     /// The voters in force, and the offset of their record.
     fn newest(&self) -> &(Offset, VoterSet) {
-        self.sets.last().expect("a history has its first set for ever")
+        self.sets.last().expect("a voter history is never empty")
     }
 
     /// The voters in force.
@@ -102,7 +102,11 @@ impl VoterHistory {
     }
 
     pub(crate) fn push(&mut self, offset: Offset, set: VoterSet) {
-        assert!(offset > self.latest_offset(), "voters at {offset} after those at {}", self.latest_offset());
+        assert!(
+            offset > self.latest_offset(),
+            "voter set at offset {offset} must come after the latest one at {}",
+            self.latest_offset()
+        );
         self.sets.push((offset, set));
     }
 

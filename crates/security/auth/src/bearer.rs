@@ -72,32 +72,32 @@ impl BearerRules {
     pub fn check(&self, token: &str, keys: &KeySet, now_ms: i64) -> Result<BearerToken, AuthError> {
         let (signed, signature) = token.rsplit_once('.').ok_or("it is no JSON web token")?;
         let (header, claims) = signed.split_once('.').ok_or("it is no JSON web token")?;
-        let header = json(header).ok_or("its header cannot be read")?;
-        let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| "its signature cannot be read")?;
+        let header = json(header).ok_or("the token header is malformed")?;
+        let signature = URL_SAFE_NO_PAD.decode(signature).map_err(|_| "the token signature is malformed")?;
         // RFC 7515, 4.1.11: an extension that must be understood, and is not.
         if header.get("crit").is_some() {
-            return Err("its header has an extension that is not known".into());
+            return Err("the token header has an unsupported critical extension (crit)".into());
         }
         keys.check(&header, signed.as_bytes(), &signature)?;
-        let claims = json(claims).ok_or("its claims cannot be read")?;
+        let claims = json(claims).ok_or("the token claims are malformed")?;
         self.check_claims(&claims, now_ms)
     }
 
     fn check_claims(&self, claims: &Value, now_ms: i64) -> Result<BearerToken, AuthError> {
         let skew_ms = self.clock_skew_seconds.saturating_mul(1000);
         let time = |name: &str| claims.get(name).and_then(Value::as_f64).map(|seconds| (seconds * 1000.0) as i64);
-        let ends_ms = time("exp").ok_or("it has no end (exp)")?;
+        let ends_ms = time("exp").ok_or("the token has no end of validity (missing exp claim)")?;
         if ends_ms.saturating_add(skew_ms) <= now_ms {
             return Err("it has expired".into());
         }
         let begins_ms =
             time("nbf").into_iter().chain(time("iat")).max().ok_or("it does not say when it was made (iat)")?;
         if begins_ms.saturating_sub(skew_ms) > now_ms {
-            return Err("it is not valid yet".into());
+            return Err("the token is not valid yet".into());
         }
         let issuer = claims.get("iss").and_then(Value::as_str);
         if self.issuer.is_some() && issuer != self.issuer.as_deref() {
-            return Err("it was issued by another (iss)".into());
+            return Err("the token has an unexpected issuer (iss)".into());
         }
         let is_meant =
             |audience: &Value| audience.as_str().is_some_and(|name| self.audiences.iter().any(|own| own == name));
@@ -107,11 +107,12 @@ impl BearerRules {
             None => false,
         };
         if !self.audiences.is_empty() && !for_us {
-            return Err("it is meant for others (aud)".into());
+            return Err("the token has an unexpected audience (aud)".into());
         }
         let principal = claims.get(&self.subject_claim).and_then(Value::as_str).map(str::trim);
         let principal = principal.filter(|name| !name.is_empty());
-        let principal = principal.ok_or_else(|| format!("it names nobody ({})", self.subject_claim))?.to_owned();
+        let principal =
+            principal.ok_or_else(|| format!("the token has no subject ({})", self.subject_claim))?.to_owned();
         Ok(BearerToken { principal, ends_ms })
     }
 }
@@ -157,20 +158,20 @@ impl KeySet {
         let keys = set.get("keys").and_then(Value::as_array).ok_or("it has no `keys`")?;
         let keys: Vec<ProviderKey> = keys.iter().filter_map(provider_key).collect();
         match keys.len() {
-            0 => Err("it has no RSA, EC or Ed25519 key for signatures".into()),
+            0 => Err("it contains no RSA, EC or Ed25519 signing key".into()),
             1..=KEYS_MAX => Ok(KeySet(keys)),
-            count => Err(format!("it has {count} keys, and at most {KEYS_MAX} are read").into()),
+            count => Err(format!("it contains {count} keys; the limit is {KEYS_MAX}").into()),
         }
     }
 
     fn check(&self, header: &Value, signed: &[u8], signature: &[u8]) -> Result<(), AuthError> {
-        let algorithm = header.get("alg").and_then(Value::as_str).ok_or("its header names no algorithm")?;
+        let algorithm = header.get("alg").and_then(Value::as_str).ok_or("the token header has no algorithm (alg)")?;
         let id = header.get("kid").and_then(Value::as_str);
         let mut fitting = self.0.iter().filter(|key| {
             (id.is_none() || key.id.as_deref() == id) && key.algorithm.as_deref().is_none_or(|only| only == algorithm)
         });
         if fitting.clone().next().is_none() {
-            return Err("the provider has no key for it".into());
+            return Err("the identity provider has no key matching the token".into());
         }
         let is_signed = fitting.any(|key| key.material.verifies(algorithm, signed, signature));
         if is_signed {

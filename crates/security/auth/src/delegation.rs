@@ -40,7 +40,7 @@ impl TokenKey {
         // Any salt will do, as long as each token has its own. No id of a token begins like this.
         let mut salt = self.sign(&format!("salt:{token_id}"));
         salt.truncate(SALT_BYTES);
-        let rounds = u32::try_from(ITERATIONS_MIN).ok().and_then(NonZeroU32::new).expect("it is a number above 0");
+        let rounds = u32::try_from(ITERATIONS_MIN).ok().and_then(NonZeroU32::new).expect("ITERATIONS_MIN is positive");
         ScramCredential::of_password(hash, &password, salt, rounds)
     }
 }

@@ -44,24 +44,26 @@ impl LoginModule {
 /// What is wrong, without the text: a password may stand in it.
 pub fn login_module(text: &str) -> Result<LoginModule, ConfigError> {
     let mut words = Words(text);
-    let class = words.next()?.filter(|word| !word.quoted).ok_or("it names no login module")?.text;
+    let class = words.next()?.filter(|word| !word.quoted).ok_or("no login module is specified")?.text;
     let flag = words.next()?.map(|word| word.text.to_ascii_lowercase()).unwrap_or_default();
     if !["required", "requisite", "sufficient", "optional"].contains(&flag.as_str()) {
-        return Err(format!("`required` has to stand after {class}").into());
+        return Err(format!("expected `required` after {class}").into());
     }
     let mut options = BTreeMap::new();
     loop {
-        let name = words.next()?.ok_or("it has to end with a semicolon")?;
+        let name = words.next()?.ok_or("missing semicolon at the end")?;
         if name.is(";") {
             break;
         }
         let is_given = words.next()?.is_some_and(|word| word.is("="));
         let value = words.next()?.filter(|word| is_given && !word.is(";") && !word.is("="));
-        let value = value.ok_or_else(|| format!("option {} has no value: NAME=\"VALUE\" is expected", name.text))?;
+        let value = value.ok_or_else(|| format!("option {} has no value: expected NAME=\"VALUE\"", name.text))?;
         options.insert(name.text, value.text);
     }
     if words.next()?.is_some() {
-        return Err("it names more than one login module: give each mechanism a config of its own, listener.name.LISTENER.MECHANISM.sasl.jaas.config".into());
+        return Err("more than one login module is specified: configure each mechanism separately with \
+             listener.name.LISTENER.MECHANISM.sasl.jaas.config"
+            .into());
     }
     Ok(LoginModule { class, options })
 }

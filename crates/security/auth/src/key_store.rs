@@ -29,7 +29,7 @@ impl StoreKind {
         match name.to_ascii_uppercase().as_str() {
             "PEM" => Ok(StoreKind::Pem),
             "JKS" | "PKCS12" => Ok(StoreKind::Java),
-            _ => Err(format!("{name} is no kind of store: there are PEM, PKCS12 and JKS").into()),
+            _ => Err(format!("unknown store type {name}: expected PEM, PKCS12 or JKS").into()),
         }
     }
 }
@@ -74,7 +74,8 @@ impl KeyStore {
             (StoreKind::Java, [0xfe, 0xed, 0xfe, 0xed, ..]) => jks::read(bytes, password, key_password),
             (StoreKind::Java, [0x30, ..]) => pkcs12::read(bytes, password, key_password),
             (StoreKind::Java, [0xce, 0xce, 0xce, 0xce, ..]) => {
-                Err("it is a JCEKS store: make it PKCS12 with `keytool -importkeystore -deststoretype PKCS12`".into())
+                Err("JCEKS stores are not supported: convert it with `keytool -importkeystore -deststoretype PKCS12`"
+                    .into())
             }
             (StoreKind::Java, _) if bytes.trim_ascii_start().starts_with(b"-----BEGIN") => {
                 Err("it holds PEM text: set the store's type to PEM".into())

@@ -121,7 +121,8 @@ impl ServerLogin {
             (State::Challenged(challenge, authenticated), mechanism) => match challenge.finish(message) {
                 Some(proof) => Ok(Step::Done(proof, authenticated)),
                 None if challenge.is_of_old_librdkafka(message) => {
-                    let why = "its librdkafka is older than 2.6.1, whose SCRAM neither Kafka 4 nor this node accepts";
+                    let why = "the client uses librdkafka older than 2.6.1, whose SCRAM neither Kafka 4 nor this node \
+                         accepts";
                     Err(Refused::credentials(mechanism, Some(why.to_owned())))
                 }
                 None => Err(Refused::credentials(mechanism, None)),
@@ -141,7 +142,7 @@ impl ServerLogin {
             Some(user) => ClientFirst::parse_for(user, message),
         };
         let first =
-            first.ok_or_else(|| Refused::credentials(self.mechanism, Some("its message cannot be read".into())))?;
+            first.ok_or_else(|| Refused::credentials(self.mechanism, Some("malformed SCRAM client message".into())))?;
         let found = match first.is_token {
             true => accounts.delegation_token(hash, &first.user).map(|(owner, key, ends)| (owner, key, Some(ends))),
             false => accounts.scram(hash, &first.user).map(|credential| (first.user.clone(), credential, None)),
@@ -163,7 +164,7 @@ impl ServerLogin {
 
     fn bearer_login(&mut self, message: &[u8], accounts: &dyn Accounts) -> Result<Step, Refused> {
         let first = bearer::parse_message(message)
-            .ok_or_else(|| Refused::credentials(self.mechanism, Some("its message cannot be read".into())))?;
+            .ok_or_else(|| Refused::credentials(self.mechanism, Some("malformed OAUTHBEARER client message".into())))?;
         match accounts.bearer(first.token) {
             Ok(token) if !first.authorization_id.is_empty() && first.authorization_id != token.principal => {
                 Err(Refused::with_message(

@@ -68,7 +68,7 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), ConfigError> {
     if let Some(rest) = text.strip_prefix("DEFAULT") {
         return Ok((Rule::AsItIs, rest));
     }
-    let wrong = || format!("`{text}` is neither DEFAULT nor RULE:PATTERN/REPLACEMENT/ with an L or U after it");
+    let wrong = || format!("`{text}` is neither DEFAULT nor RULE:PATTERN/REPLACEMENT/ with an optional L or U suffix");
     let rule = text.strip_prefix("RULE:").ok_or_else(wrong)?;
     let (pattern, rest) = until_slash(rule).ok_or_else(wrong)?;
     let (replacement, rest) = until_slash(rest).ok_or_else(wrong)?;

@@ -254,7 +254,8 @@ impl Client {
 
     /// Answers the server's first message, and checks its second one, which has no answer.
     pub(crate) fn respond(&mut self, message: &[u8]) -> Result<Option<Vec<u8>>, AuthError> {
-        let text = std::str::from_utf8(message).map_err(|_| "its SCRAM message is not text".to_owned())?;
+        let text =
+            std::str::from_utf8(message).map_err(|_| "the server's SCRAM message is not valid UTF-8".to_owned())?;
         if let Some(expected) = &self.expected {
             return match text == expected {
                 true => Ok(None),
@@ -262,12 +263,13 @@ impl Client {
             };
         }
         let (nonce, salt, iterations) =
-            self.parse_challenge(text).ok_or_else(|| "its SCRAM message cannot be read".to_owned())?;
+            self.parse_challenge(text).ok_or_else(|| "the server's SCRAM message is malformed".to_owned())?;
         let in_bounds = u32::try_from(ITERATIONS_MIN).is_ok_and(|min| iterations.get() >= min)
             && u32::try_from(ITERATIONS_MAX).is_ok_and(|max| iterations.get() <= max);
         if !in_bounds {
             return Err(format!(
-                "it asks for {iterations} rounds, and {ITERATIONS_MIN} to {ITERATIONS_MAX} are allowed"
+                "the server requested {iterations} SCRAM iterations; the allowed range is {ITERATIONS_MIN} to \
+                 {ITERATIONS_MAX}"
             )
             .into());
         }

@@ -21,7 +21,7 @@ impl SuperUsers {
         let entries = text.split(';').map(str::trim).filter(|entry| !entry.is_empty());
         let known = |entry: &str| match Principal::parse(entry) {
             Some(principal) if !principal.kind.is_empty() && !principal.name.is_empty() => Ok(Box::from(entry)),
-            _ => Err(format!("`{entry}` in super.users is not KIND:NAME, such as User:admin")),
+            _ => Err(format!("invalid entry `{entry}` in super.users: expected KIND:NAME, such as User:admin")),
         };
         Ok(entries.map(known).collect::<Result<_, _>>().map(Self)?)
     }
@@ -60,7 +60,7 @@ pub enum Because<'a> {
 impl fmt::Display for Because<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Because::SuperUser => f.write_str("super.users names the principal"),
+            Because::SuperUser => f.write_str("the principal is listed in super.users"),
             Because::Acl(acl) => write!(f, "{acl}"),
             Because::NoneAllows => f.write_str("the resource has ACLs, and none of them allows it"),
             Because::NoAcl => f.write_str("the resource has no ACL, so allow.everyone.if.no.acl.found decides"),

@@ -40,7 +40,7 @@ pub(crate) async fn why(desk: &Desk, query: &Query) -> Replied {
         true => principal.to_owned(),
         false => format!("User:{principal}"),
     };
-    let principal = Principal::parse(&principal).ok_or_else(|| Failure::wrong("a user has a name"))?;
+    let principal = Principal::parse(&principal).ok_or_else(|| Failure::wrong("the user name must not be empty"))?;
     let operation = named(Operation::ALL, needed("operation")?, |one| one.name())?;
     let kind = named(ResourceType::ALL, needed("type")?, |one| one.name())?;
     let name = if kind == ResourceType::Cluster { Resource::CLUSTER.name } else { needed("name")? };

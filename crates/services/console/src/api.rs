@@ -34,38 +34,38 @@ const fn post(path: &'static str, summary: &'static str) -> Call {
 
 #[rustfmt::skip] // one line a call
 pub(crate) const CALLS: &[Call] = &[
-    get("/api/session", "Says who the user is, and what this console allows"),
+    get("/api/session", "Shows the current user and what this console allows"),
     post("/api/session", "Logs in, with `user` and `password`"),
     Call::new("DELETE", "/api/session", "Logs out"),
-    get("/api/logins", "Says how users may log in"),
-    Call::new("GET", "/api/login", "Leads a browser to the identity provider, and then to the page `then`").query(&["then"]),
-    Call::new("GET", "/api/login/done", "Takes the identity provider's answer").query(&["state", "code", "error", "error_description"]),
-    get("/api/overview", "Lists what needs attention, each with the next step"),
+    get("/api/logins", "Lists the available login methods"),
+    Call::new("GET", "/api/login", "Redirects the browser to the identity provider, and then to the page `then`").query(&["then"]),
+    Call::new("GET", "/api/login/done", "Handles the identity provider's callback").query(&["state", "code", "error", "error_description"]),
+    get("/api/overview", "Lists problems that need attention, each with a suggested action"),
     get("/api/topics", "Lists topics"),
-    post("/api/topics", "Makes a topic, with `name`, `partitions`, `replicas` and `configs`"),
-    get("/api/figures", "Shows how many records topics have now").query(&["topic"]),
-    get("/api/sizes", "Shows the bytes of every topic"),
+    post("/api/topics", "Creates a topic from `name`, `partitions`, `replicas` and `configs`"),
+    get("/api/figures", "Shows the current record counts of topics").query(&["topic"]),
+    get("/api/sizes", "Shows the size of every topic in bytes"),
     get("/api/topics/{topic}", "Shows a topic with its partitions"),
     Call::new("DELETE", "/api/topics/{topic}", "Deletes a topic"),
     get("/api/topics/{topic}/configs", "Shows the configs of a topic, and which differ from the default"),
-    post("/api/topics/{topic}/configs", "Sets configs by their names; null gives one its default"),
+    post("/api/topics/{topic}/configs", "Sets configs by name; null resets a config to its default"),
     lines("/api/topics/{topic}/records", "Finds records, the newest first, or follows the topic").query(&["text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer", "follow:boolean"]),
     get("/api/topics/{topic}/records/{partition}/{offset}", "Shows a record with all of its bytes"),
-    post("/api/topics/{topic}/records", "Writes a record; what is not given is taken from the record `like`"),
-    lines("/api/topics/{topic}/download", "Downloads records as JSON lines or CSV, the oldest first").query(&["as", "text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer"]),
-    post("/api/topics/{topic}/redrive", "Sends dead letters back to where they came from, or says where that is"),
-    get("/api/groups", "Lists groups with how far they are behind"),
+    post("/api/topics/{topic}/records", "Produces a record; omitted fields are copied from the record `like`"),
+    lines("/api/topics/{topic}/download", "Downloads records as JSON lines or CSV, oldest first").query(&["as", "text", "key", "where", "partition:integer", "from:integer", "to:integer", "offset:integer", "uncommitted:boolean", "limit:integer"]),
+    post("/api/topics/{topic}/redrive", "Sends dead-letter records back to their source topics, or previews their destinations"),
+    get("/api/groups", "Lists groups with their lag"),
     get("/api/groups/{group}", "Shows a group: members, offsets, lag with its history, rebalances").query(&["since:integer", "topic"]),
-    post("/api/groups/{group}/plan", "Says where offsets would move to, and changes nothing"),
-    post("/api/groups/{group}/offsets", "Moves offsets as a plan says"),
-    Call::new("DELETE", "/api/groups/{group}", "Deletes a group without members"),
-    lines("/api/sql", "Answers a statement that only reads").query(&["statement"]),
-    get("/api/cluster", "Shows brokers, disks, controllers, partitions that lack replicas, and moves"),
-    get("/api/cluster/plan", "Says where replicas would move to: away from a broker, or to an even share").query(&["drain:integer"]),
-    post("/api/cluster/moves", "Moves replicas as a plan says"),
+    post("/api/groups/{group}/plan", "Previews an offset reset without applying it"),
+    post("/api/groups/{group}/offsets", "Resets offsets according to a plan"),
+    Call::new("DELETE", "/api/groups/{group}", "Deletes an empty group"),
+    lines("/api/sql", "Runs a read-only SQL statement").query(&["statement"]),
+    get("/api/cluster", "Shows brokers, disks, controllers, under-replicated partitions and reassignments"),
+    get("/api/cluster/plan", "Previews a reassignment that drains a broker or balances replicas").query(&["drain:integer"]),
+    post("/api/cluster/moves", "Reassigns replicas according to a plan"),
     get("/api/access", "Lists users, ACLs and quotas"),
-    get("/api/access/audit", "Shows the newest lines of the node's audit log").query(&["text", "limit:integer"]),
-    get("/api/access/why", "Says whether somebody may do something, and by which rule").query(&["principal", "host", "operation", "type", "name"]),
+    get("/api/access/audit", "Shows the latest entries of the node's audit log").query(&["text", "limit:integer"]),
+    get("/api/access/why", "Shows whether a principal is allowed an operation, and which rule applies").query(&["principal", "host", "operation", "type", "name"]),
     get("/api/openapi.json", "Shows this document"),
 ];
 
@@ -77,10 +77,10 @@ fn changes_nothing(path: &[&str]) -> bool {
 pub(crate) fn document() -> Value {
     let schemas = json!({
         "Object": {"type": "object"},
-        "Lines": {"type": "string", "description": "JSON objects, one a line, as they come"},
+        "Lines": {"type": "string", "description": "A stream of JSON objects, one per line"},
         "Error": {"type": "object", "properties": {"error": {"type": "string"}}},
     });
-    describe("Thalweg console", "What the console's pages show and do, for any Kafka cluster.", CALLS, &schemas)
+    describe("Thalweg console", "The API behind the web console. Works with any Kafka cluster.", CALLS, &schemas)
 }
 
 /// Answers a request whose path, without `api`, is `path`.
@@ -103,16 +103,16 @@ fn admit(service: &Service, path: &[&str], request: &Request) -> Result<(), Fail
     if path != ["login", "done"]
         && request.header("sec-fetch-site").is_some_and(|site| !matches!(site, "same-origin" | "none"))
     {
-        return Err(Failure::new(403, "another site has sent this request"));
+        return Err(Failure::new(403, "cross-site requests are not allowed"));
     }
     if request.method == "GET" {
         return Ok(());
     }
     if request.header(OWN_HEADER).is_none() {
-        return Err(Failure::new(403, format!("a request that changes something has the header {OWN_HEADER}: 1")));
+        return Err(Failure::new(403, format!("requests that make changes must include the header {OWN_HEADER}: 1")));
     }
     if service.settings.is_read_only && !changes_nothing(path) {
-        return Err(Failure::new(403, "this console is read-only: the one who started it has said so"));
+        return Err(Failure::new(403, "this console was started in read-only mode"));
     }
     Ok(())
 }
@@ -208,12 +208,12 @@ async fn log_in(service: &Service, request: &mut Request) -> Replied {
     let body = body(request).await?;
     let text = |name: &str| body[name].as_str().filter(|text| !text.is_empty()).map(str::to_owned);
     let (Some(user), Some(password)) = (text("user"), text("password").map(Secret::new)) else {
-        return Err(Failure::wrong("a login has `user` and `password`"));
+        return Err(Failure::wrong("`user` and `password` are required"));
     };
     // The parsed body is not charged to any budget, so it must not wait for the brokers.
     drop(body);
     if !service.takes_passwords {
-        return Err(Failure::new(422, "this cluster has no listener on which a user logs in with a password"));
+        return Err(Failure::new(422, "this cluster has no listener that supports password authentication"));
     }
     let credentials = Credentials::Password { user, password, is_token: false };
     let found = service.users.find(Some(credentials.clone()), request.from).await?;

@@ -46,7 +46,7 @@ pub(crate) fn answer(request: &Request) -> Answer {
     let asset = match found {
         Some(None) => return Response::text(404, "there is no such file").into(),
         Some(Some(asset)) => asset,
-        None => ASSETS.iter().find(|asset| asset.path == SHELL).expect("the table has it"),
+        None => ASSETS.iter().find(|asset| asset.path == SHELL).expect("the asset table contains the main page"),
     };
     let tag = format!("\"{:08x}\"", record::crc32c(asset.text.as_bytes()));
     // A browser asks each time, and is told that nothing has changed: a new program never meets old scripts.

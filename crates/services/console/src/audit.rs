@@ -15,7 +15,7 @@ const LINES: usize = 500;
 
 pub(crate) async fn show(service: &Service, desk: &Desk, query: &Query) -> Replied {
     let path = service.settings.audit.as_deref().ok_or_else(|| {
-        Failure::new(404, "there is no audit log here: a node writes one where `thalweg.audit.log` names it, and its own console shows it")
+        Failure::new(404, "there is no audit log here: set `thalweg.audit.log` on a node and open that node's console")
     })?;
     // It tells as much of others as ACLs do.
     if !desk.admin.rights_on_cluster().await?.allow(Operation::Describe) {

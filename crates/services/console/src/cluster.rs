@@ -56,7 +56,7 @@ pub(crate) async fn plan(desk: &Desk, query: &Query) -> Replied {
 
 /// Gives partitions the replicas `to`; null ends a move that is under way.
 pub(crate) async fn carry_out(desk: &Desk, body: &Value) -> Replied {
-    let wrong = || Failure::wrong("`moves` is a list of {\"topic\": .., \"partition\": .., \"to\": [..]}");
+    let wrong = || Failure::wrong("`moves` must be a list of {\"topic\": .., \"partition\": .., \"to\": [..]}");
     let number = |value: &Value| value.as_i64().and_then(|number| i32::try_from(number).ok()).ok_or_else(wrong);
     let mut moves = Vec::new();
     for one in body["moves"].as_array().ok_or_else(wrong)? {
@@ -70,7 +70,7 @@ pub(crate) async fn carry_out(desk: &Desk, body: &Value) -> Replied {
     if let Some(first) = refused.first() {
         return Err(Failure::new(
             422,
-            format!("{} of {} moves are refused: {}", refused.len(), moves.len(), first.error),
+            format!("{} of {} reassignments were rejected: {}", refused.len(), moves.len(), first.error),
         ));
     }
     Ok(ok(&json!({"moved": moves.len()})))
@@ -83,7 +83,7 @@ pub(crate) fn or_why_not(part: Result<Value, Error>) -> Value {
 
 async fn broker(admin: &Admin, node: &BrokerNode, is_fenced: bool, controller: i32) -> Value {
     let dirs = match is_fenced {
-        true => json!({"why_not": "the broker does not serve"}),
+        true => json!({"why_not": "the broker is fenced and does not serve requests"}),
         false => {
             let dirs = admin.describe_log_dirs(node.id).await;
             or_why_not(dirs.map(|dirs| dirs.iter().map(log_dir).collect()))

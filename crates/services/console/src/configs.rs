@@ -36,11 +36,12 @@ fn set_by(entry: &ConfigEntry) -> &'static str {
 
 /// Sets configs by their names; null gives one its default.
 pub(crate) async fn set(desk: &Desk, topic: &str, body: &Value) -> Replied {
-    let changes = body.as_object().ok_or_else(|| Failure::wrong("configs are an object of names and values"))?;
+    let changes =
+        body.as_object().ok_or_else(|| Failure::wrong("configs must be a JSON object of names and values"))?;
     let change = |(name, value): (&String, &Value)| match value {
         Value::Null => Ok((name.clone(), None)),
         Value::String(text) => Ok((name.clone(), Some(text.clone()))),
-        other => Err(Failure::wrong(format!("the value of {name} is a text or null, not {other}"))),
+        other => Err(Failure::wrong(format!("the value of {name} must be a string or null, not {other}"))),
     };
     let changes: BTreeMap<String, Option<String>> = changes.iter().map(change).collect::<Result<_, _>>()?;
     desk.admin.alter_configs(&ConfigResource::Topic(topic.to_owned()), &changes).await?;

@@ -35,7 +35,7 @@ pub(crate) fn editable(reader: &mut Reader, bytes: &[u8], header: Option<&[u8]>)
 /// Why the text does not fit the schema.
 pub(crate) fn rewrite(reader: &mut Reader, text: &str, like: &[u8], header: Option<&[u8]>) -> Result<Vec<u8>, String> {
     let named = reader.split(like, header).map_err(|Invalid(why)| why)?;
-    let (schema, data) = named.ok_or("the original names no schema that is registered")?;
+    let (schema, data) = named.ok_or("the original record names no schema that is registered")?;
     let json: Value = serde_json::from_str(text).map_err(|error| format!("it is no JSON: {error}"))?;
     let encoded = match &*schema {
         // The text itself is the data: its numbers keep every digit.
@@ -57,7 +57,8 @@ pub(crate) fn rewrite(reader: &mut Reader, text: &str, like: &[u8], header: Opti
 fn encode(schema: &Schema, like: &[u8], json: &Value) -> Result<Vec<u8>, Invalid> {
     match schema {
         Schema::Protobuf(schema) => {
-            let (place, _) = wire::take_indexes(like).ok_or_else(|| Invalid("it names no message".to_owned()))?;
+            let (place, _) =
+                wire::take_indexes(like).ok_or_else(|| Invalid("it has no Protobuf message index".to_owned()))?;
             Ok([wire::indexes(&place), schema.encode(&place, json)?].concat())
         }
         Schema::Avro(_) | Schema::Json(_) => schema.encode(json, Form::People),

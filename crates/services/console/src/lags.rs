@@ -141,7 +141,7 @@ fn partition((topic, number): &Place, of: &GroupLag, member: Option<&String>, no
 
 /// JSON that the coordinator has sent.
 pub(crate) fn read(json: &str) -> Result<Value, Failure> {
-    let unreadable = |error| Failure::new(502, format!("the group's coordinator sent what cannot be read: {error}"));
+    let unreadable = |error| Failure::new(502, format!("the group coordinator's response cannot be read: {error}"));
     serde_json::from_str(json).map_err(unreadable)
 }
 

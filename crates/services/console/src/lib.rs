@@ -200,7 +200,7 @@ impl Service {
                 *self.reader.borrow_mut() = Reader::new(state);
             }
             // Records are shown as bytes then.
-            Err(failure) => tracing::warn!(why = failure.message(), "the schemas of records cannot be read"),
+            Err(failure) => tracing::warn!(why = failure.message(), "failed to load record schemas"),
         }
     }
 }
@@ -219,7 +219,9 @@ async fn answer(service: Rc<Service>, request: Request) -> Answer {
     let path: Vec<&str> = path.iter().map(String::as_str).collect();
     let mut answer = match path.split_first() {
         Some((&"api", rest)) => api::answer(&service, rest, request).await,
-        _ if request.method != "GET" && request.method != "HEAD" => Response::text(405, "pages are only read").into(),
+        _ if request.method != "GET" && request.method != "HEAD" => {
+            Response::text(405, "pages only support GET and HEAD").into()
+        }
         _ => assets::answer(&request),
     };
     let is_set = |name: &str, answer: &Answer| answer.headers.iter().any(|(known, _)| *known == name);

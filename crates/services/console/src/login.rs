@@ -12,7 +12,7 @@ use tokio::time::Instant;
 /// Answers with the next page; a failure is a sentence, since a person reads it.
 pub(crate) async fn answer(service: &Service, path: &[&str], request: &Request) -> Answer {
     let Some(oidc) = &service.settings.oidc else {
-        return Response::text(404, "this console knows no identity provider: --console-oidc names one").into();
+        return Response::text(404, "no identity provider is configured: set one with --console-oidc").into();
     };
     let query = Query::parse(&request.query);
     let answered = match path {
@@ -46,14 +46,14 @@ async fn begin(service: &Service, oidc: &Oidc, request: &Request, query: &Query)
 async fn end(service: &Service, oidc: &Oidc, request: &Request, query: &Query) -> Result<Answer, Failure> {
     if let Some(error) = query.get("error") {
         let why = query.get("error_description").unwrap_or(error);
-        return Err(Failure::new(403, format!("the identity provider does not let you in: {why}")));
+        return Err(Failure::new(403, format!("the identity provider denied the login: {why}")));
     }
-    let missing = |name| Failure::wrong(format!("the identity provider's answer has no `{name}`"));
+    let missing = |name| Failure::wrong(format!("the identity provider's response has no `{name}`"));
     let state = query.get("state").ok_or_else(|| missing("state"))?;
     let code = query.get("code").ok_or_else(|| missing("code"))?;
     // Else somebody could send a link that logs its reader in as another user, who then sees what he does.
     if request.cookie(COOKIE) != Some(state) {
-        return Err(Failure::new(403, "this login was begun in another browser"));
+        return Err(Failure::new(403, "this login was started in another browser"));
     }
     let (token, then) = service.logins.end(oidc, &back(service, request), state, code).await?;
     let credentials = Credentials::Bearer(token.token);
@@ -68,6 +68,8 @@ pub(crate) async fn renew(service: &Service, session: &str) {
     let (Some(oidc), Some(renewal)) = (&service.settings.oidc, due) else { return };
     match service.logins.renew(oidc, &renewal).await {
         Ok(next) => service.sessions.borrow_mut().renewed(session, next),
-        Err(failure) => tracing::info!(why = failure.message(), "a session ends with its token"),
+        Err(failure) => {
+            tracing::info!(why = failure.message(), "failed to refresh the token; the session will end when it expires")
+        }
     }
 }

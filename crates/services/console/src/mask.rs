@@ -36,8 +36,11 @@ impl Masks {
     /// # Errors
     /// When it is none, with what a rule looks like.
     pub fn add(&mut self, rule: &str) -> Result<(), ConfigError> {
-        let wrong =
-            || format!("`{rule}` is not TOPIC:value.FIELD, TOPIC:key or TOPIC:header.NAME; a topic may end in *");
+        let wrong = || {
+            format!(
+                "invalid rule `{rule}`: expected TOPIC:value.FIELD, TOPIC:key or TOPIC:header.NAME; TOPIC may end in *"
+            )
+        };
         let (topic, place) = rule.rsplit_once(':').filter(|(topic, _)| !topic.is_empty()).ok_or_else(wrong)?;
         let (part, path) = place.split_once('.').unwrap_or((place, ""));
         let has_gap = place.split('.').any(str::is_empty);

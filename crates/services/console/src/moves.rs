@@ -28,7 +28,7 @@ impl Target {
         let wrong = || {
             let forms =
                 "\"earliest\", \"latest\", {\"offset\": N}, {\"time\": MS}, {\"shift\": N} or {\"group\": \"..\"}";
-            Failure::wrong(format!("`to` is {forms}, not {to}"))
+            Failure::wrong(format!("`to` must be {forms}, not {to}"))
         };
         let number = |name: &str| to[name].as_i64();
         Ok(match to.as_str() {
@@ -110,7 +110,7 @@ async fn state(desk: &Desk, group: &str) -> Result<(bool, Option<String>), Failu
         Ok(found) => {
             let members = found.members.len();
             let why_not = (members > 0).then(|| {
-                format!("{group} has {members} members: stop them first, for what they commit would undo the move")
+                format!("{group} has {members} members: stop them first, or their commits would undo the offset reset")
             });
             Ok((found.group_type == "share", why_not))
         }
@@ -136,7 +136,7 @@ async fn places(desk: &Desk, topics: &Value, committed: &BTreeMap<Place, i64>) -
         None => committed.keys().map(|place| place.0.as_str()).collect(),
     };
     if named.is_empty() {
-        return Err(Failure::new(422, "the group has committed nothing yet: name `topics`"));
+        return Err(Failure::new(422, "the group has no committed offsets: specify `topics`"));
     }
     let mut places = BTreeSet::new();
     for name in named {
@@ -152,7 +152,7 @@ async fn places(desk: &Desk, topics: &Value, committed: &BTreeMap<Place, i64>) -
 
 /// Commits offsets as given; null takes a commit away.
 pub(crate) async fn carry_out(desk: &Desk, group: &str, body: &Value) -> Replied {
-    let wrong = || Failure::wrong("`offsets` is a list of {\"topic\": .., \"partition\": .., \"to\": ..}");
+    let wrong = || Failure::wrong("`offsets` must be a list of {\"topic\": .., \"partition\": .., \"to\": ..}");
     let (mut set, mut removed) = (BTreeMap::new(), Vec::new());
     for one in body["offsets"].as_array().ok_or_else(wrong)? {
         let partition = one["partition"].as_i64().and_then(|number| i32::try_from(number).ok()).ok_or_else(wrong)?;

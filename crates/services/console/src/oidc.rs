@@ -64,11 +64,13 @@ impl Endpoints {
         let document: Value = serde_json::from_slice(document).map_err(|error| format!("it is no JSON: {error}"))?;
         let text = |name: &str| document[name].as_str().unwrap_or_default();
         if text("issuer").trim_end_matches('/') != issuer.trim_end_matches('/') {
-            return Err(format!("it is of the issuer `{}`", text("issuer")));
+            return Err(format!("the discovery document has a different issuer: `{}`", text("issuer")));
         }
         let url = |name: &str| {
             let url = text(name);
-            url.starts_with("https://").then(|| url.to_owned()).ok_or_else(|| format!("its {name} is no https://"))
+            url.starts_with("https://")
+                .then(|| url.to_owned())
+                .ok_or_else(|| format!("the discovery document's {name} is not an https:// URL"))
         };
         Ok(Endpoints { authorization: url("authorization_endpoint")?, token: url("token_endpoint")? })
     }
@@ -150,7 +152,7 @@ impl Logins {
         code: &str,
     ) -> Result<(Token, String), Failure> {
         let begun = self.begun.borrow_mut().remove(state).filter(|login| login.at.elapsed() < LOGIN_MAX);
-        let begun = begun.ok_or_else(|| Failure::new(403, "this login has ended: begin it again"))?;
+        let begun = begun.ok_or_else(|| Failure::new(403, "this login has expired: log in again"))?;
         let body = form(&[
             ("grant_type", "authorization_code"),
             ("code", code),
@@ -162,7 +164,10 @@ impl Logins {
         // It came from the provider itself over TLS, so its signature need not be checked (OpenID Connect, 3.1.3.7).
         let id = answer["id_token"].as_str().unwrap_or_default();
         if claimed_user(id, "nonce").as_deref() != Some(begun.nonce.as_str()) {
-            return Err(Failure::new(502, "the identity provider has answered another login"));
+            return Err(Failure::new(
+                502,
+                "the identity provider's response is for a different login (nonce mismatch)",
+            ));
         }
         Ok((token(&answer, None)?, begun.then))
     }
@@ -185,7 +190,8 @@ impl Logins {
         let url = format!("{issuer}/.well-known/openid-configuration");
         let document = fetch_from_provider(&oidc.tls, &url, None).await.map_err(|error| error.to_string());
         let found = document.and_then(|document| Endpoints::read(&document, issuer));
-        let found = found.map_err(|why| Failure::new(502, format!("nobody can log in at {issuer} now: {why}")))?;
+        let found =
+            found.map_err(|why| Failure::new(502, format!("login with {issuer} is currently unavailable: {why}")))?;
         Ok(self.endpoints.get_or_init(|| found))
     }
 
@@ -196,8 +202,10 @@ impl Logins {
         let authorization = format!("Basic {}", BASE64_STANDARD.encode(login));
         let answer =
             fetch_from_provider(&oidc.tls, &endpoints.token, Some(Form { authorization: &authorization, body })).await;
-        let answer = answer.map_err(|why| Failure::new(502, format!("the identity provider gives no token: {why}")))?;
-        serde_json::from_slice(&answer).map_err(|_| Failure::new(502, "the identity provider's answer is no JSON"))
+        let answer = answer
+            .map_err(|why| Failure::new(502, format!("failed to get a token from the identity provider: {why}")))?;
+        serde_json::from_slice(&answer)
+            .map_err(|_| Failure::new(502, "the identity provider's response is not valid JSON"))
     }
 }
 
@@ -207,7 +215,8 @@ fn token(answer: &Value, before: Option<&Secret>) -> Result<Token, Failure> {
     let text = |name: &str| answer[name].as_str().filter(|text| !text.is_empty());
     let is_readable = |token: &&str| token.split('.').count() == 3;
     let token = text("access_token").filter(is_readable).or_else(|| text("id_token"));
-    let token = token.ok_or_else(|| Failure::new(502, "the identity provider gives no token that brokers can read"))?;
+    let token =
+        token.ok_or_else(|| Failure::new(502, "the identity provider returned no token that brokers can read"))?;
     let holds = answer["expires_in"].as_u64().map_or(HOLDS, Duration::from_secs).saturating_sub(RENEWED_BEFORE);
     let next = text("refresh_token").map(Secret::new).or_else(|| before.cloned());
     let renewal = next.map(|token| Renewal { token, due: Instant::now() + holds });

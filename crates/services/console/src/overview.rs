@@ -71,17 +71,11 @@ async fn disks(desk: &Desk) -> Result<(Vec<Value>, Option<f64>), Error> {
                 fullest = Some(fullest.map_or(used, |fullest: f64| fullest.max(used)));
             }
             if let Some(error) = &dir.error {
-                let text = format!("has lost its log dir {}: {error}", dir.path);
-                notes.push(note(
-                    "error",
-                    &about,
-                    text,
-                    "look at the disk, then start the broker again".to_owned(),
-                    page,
-                ));
+                let text = format!("has an offline log dir {}: {error}", dir.path);
+                notes.push(note("error", &about, text, "check the disk, then restart the broker".to_owned(), page));
             } else if dir.total_bytes > 0 && (dir.usable_bytes as f64) < dir.total_bytes as f64 * FREE_SHARE_MIN {
                 let percent = dir.usable_bytes.max(0).saturating_mul(100) / dir.total_bytes;
-                let text = format!("has {percent}% of its disk left for {}", dir.path);
+                let text = format!("has {percent}% free disk space for {}", dir.path);
                 let next = "delete topics, shorten their retention, or add a disk".to_owned();
                 notes.push(note("warning", &about, text, next, page));
             }
@@ -101,14 +95,14 @@ fn reader(group: &str, state: &str, lag: &Value) -> Option<Value> {
             "warning",
             group,
             text,
-            "start its program, or delete the group when it is done".to_owned(),
+            "start its application, or delete the group if it is no longer needed".to_owned(),
             page,
         ));
     }
     (lag["trend"]["state"] == "falling_behind").then(|| {
         let text =
             format!("has {how_many} records to read, and {}", lag["trend"]["text"].as_str().unwrap_or("falls behind"));
-        note("warning", group, text, "look which partition and member hold it up".to_owned(), page)
+        note("warning", group, text, "check which partition and member have the most lag".to_owned(), page)
     })
 }
 

@@ -21,9 +21,9 @@ const FIELDS: [&str; 6] = ["like", "partition", "timestamp", "key", "value", "he
 
 /// Writes a record.
 pub(crate) async fn write(service: &Service, desk: &Desk, topic: &str, body: &Value) -> Replied {
-    let fields = body.as_object().ok_or_else(|| Failure::wrong("a record is an object"))?;
+    let fields = body.as_object().ok_or_else(|| Failure::wrong("a record must be a JSON object"))?;
     if let Some(unknown) = fields.keys().find(|name| !FIELDS.contains(&name.as_str())) {
-        return Err(Failure::wrong(format!("a record has no `{unknown}`, but {}", FIELDS.join(", "))));
+        return Err(Failure::wrong(format!("a record has no `{unknown}` field; valid fields: {}", FIELDS.join(", "))));
     }
     let like = match &body["like"] {
         Value::Null => None,
@@ -63,7 +63,7 @@ fn part(
     let original = like.and_then(|(bytes, record)| Some((bytes.as_deref()?, record)));
     let (original, record) = original.ok_or_else(|| {
         Failure::wrong(format!(
-            "`{name}` as JSON takes the schema of the original: name a record `like` it that has a {name}"
+            "`{name}` as JSON uses the original record's schema: set `like` to a record that has a {name}"
         ))
     })?;
     let header = record.headers.iter().find(|(known, _)| known == schema).and_then(|(_, value)| value.as_deref());
@@ -93,12 +93,12 @@ async fn send(
 
 /// The record that another one is like, as `{topic, partition, offset}`.
 async fn original(service: &Service, desk: &Desk, like: &Value) -> Result<Stored, Failure> {
-    let wrong = || Failure::wrong("`like` names a record by topic, partition and offset");
+    let wrong = || Failure::wrong("`like` must identify a record by topic, partition and offset");
     let topic = like["topic"].as_str().ok_or_else(wrong)?;
     let spot = spot(&like["partition"], &like["offset"]).ok_or_else(wrong)?;
     if !service.settings.masks.of(topic).is_empty() {
         // A copy elsewhere would show what is hidden here.
-        return Err(Failure::new(403, format!("fields of {topic} are hidden here, so its records are not copied")));
+        return Err(Failure::new(403, format!("{topic} has masked fields, so its records cannot be copied")));
     }
     let found = read(desk, topic, &BTreeSet::from([spot])).await?.remove(&spot);
     found.ok_or_else(|| Failure::new(404, format!("{topic}-{} has no record at offset {}", spot.0, spot.1)))
@@ -122,7 +122,7 @@ fn bytes(name: &str, given: &Value) -> Result<Option<Vec<u8>>, Failure> {
 }
 
 fn headers(given: &Value) -> Result<Headers, Failure> {
-    let wrong = || Failure::wrong("`headers` is a list of {\"name\": .., \"value\": ..}");
+    let wrong = || Failure::wrong("`headers` must be a list of {\"name\": .., \"value\": ..}");
     let header = |header: &Value| {
         let name = header["name"].as_str().ok_or_else(wrong)?;
         Ok((name.to_owned(), bytes("value of a header", &header["value"])?))
@@ -132,10 +132,13 @@ fn headers(given: &Value) -> Result<Headers, Failure> {
 
 /// Sends dead letters back to where they came from; without `execute` it only says where that is.
 pub(crate) async fn redrive(service: &Service, desk: &Desk, topic: &str, body: &Value) -> Replied {
-    let wrong = || Failure::wrong("`records` is a list of {\"partition\": .., \"offset\": ..}");
+    let wrong = || Failure::wrong("`records` must be a list of {\"partition\": .., \"offset\": ..}");
     let records = body["records"].as_array().ok_or_else(wrong)?;
     if records.len() > LETTERS_MAX {
-        return Err(Failure::wrong(format!("{LETTERS_MAX} records are sent back at once, not {}", records.len())));
+        return Err(Failure::wrong(format!(
+            "at most {LETTERS_MAX} records can be sent back per request, got {}",
+            records.len()
+        )));
     }
     let spots = records.iter().map(|one| spot(&one["partition"], &one["offset"]).ok_or_else(wrong));
     let spots: BTreeSet<Spot> = spots.collect::<Result<_, _>>()?;
@@ -144,7 +147,7 @@ pub(crate) async fn redrive(service: &Service, desk: &Desk, topic: &str, body: &
     let (mut told, mut sent) = (Vec::new(), 0);
     for spot in &spots {
         let outcome = match letters.get(spot) {
-            None => Err(Failure::new(404, "it is gone")),
+            None => Err(Failure::new(404, "the record no longer exists")),
             Some(letter) => one(service, desk, topic, letter, executes).await,
         };
         sent += usize::from(executes && outcome.is_ok());
@@ -171,7 +174,7 @@ async fn one(
     let origin = letters::origin(&letter.headers).ok_or_else(none)?;
     let masks = &service.settings.masks;
     if !masks.of(topic).is_empty() && masks.of(&origin.topic).is_empty() {
-        let why = format!("fields of {topic} are hidden here, and would be seen in {}", origin.topic);
+        let why = format!("{topic} has masked fields that would be visible in {}", origin.topic);
         return Err(Failure::new(403, why));
     }
     let partitions = desk.admin.describe_topic(&origin.topic).await?.partitions.len();
@@ -190,7 +193,7 @@ async fn one(
 async fn restored(desk: &Desk, letter: &Stored, origin: &Origin) -> Result<Stored, Failure> {
     if origin.needs_original() {
         let (Some(partition), Some(offset)) = (origin.partition, origin.offset) else {
-            return Err(Failure::new(422, "its headers do not say which record it was"));
+            return Err(Failure::new(422, "its headers do not identify the original record"));
         };
         let spot = (partition, offset);
         let found: BTreeMap<Spot, Stored> = read(desk, &origin.topic, &BTreeSet::from([spot])).await?;

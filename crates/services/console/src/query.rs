@@ -40,7 +40,8 @@ pub(crate) async fn body(request: &mut Request) -> Result<Value, Failure> {
     if bytes.is_empty() {
         return Ok(Value::Null);
     }
-    serde_json::from_slice(&bytes).map_err(|error| Failure::wrong(format!("the request is no JSON: {error}")))
+    serde_json::from_slice(&bytes)
+        .map_err(|error| Failure::wrong(format!("the request body is not valid JSON: {error}")))
 }
 
 #[cfg(test)]

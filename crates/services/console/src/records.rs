@@ -39,7 +39,7 @@ impl Stored {
 }
 
 pub(crate) fn place(partition: &str, offset: &str) -> Result<Spot, Failure> {
-    let wrong = || Failure::wrong(format!("`{partition}/{offset}` is no partition and offset"));
+    let wrong = || Failure::wrong(format!("`{partition}/{offset}` is not a valid partition and offset"));
     Ok((partition.parse().map_err(|_| wrong())?, offset.parse().map_err(|_| wrong())?))
 }
 
@@ -81,7 +81,7 @@ async fn visit(
             consumer.assign(topic, *partition, Start::Offset(*first)).await?;
         }
     }
-    let late = |_| Failure::new(503, format!("the records of {topic} did not come in time"));
+    let late = |_| Failure::new(503, format!("timed out fetching records from {topic}"));
     while !consumer.is_idle() {
         for records in timeout(PATIENCE, consumer.poll()).await.map_err(late)?? {
             let Some(offsets) = left.get_mut(&records.partition) else { continue };

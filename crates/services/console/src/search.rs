@@ -86,7 +86,7 @@ pub(crate) async fn answer(service: &Rc<Service>, desk: Rc<Desk>, topic: &str, q
         };
         match searched {
             Ok(()) => {}
-            Err(Ended::Gone) => tracing::debug!(topic, "a search was given up by its reader"),
+            Err(Ended::Gone) => tracing::debug!(topic, "search canceled by the client"),
             Err(Ended::Failed(failure)) => drop(tell(&lines, &json!({"trouble": failure.message()})).await),
         }
     });
@@ -177,7 +177,8 @@ impl Search<'_> {
             }
         }
         while !self.consumer.is_idle() {
-            let still = |_| Failure::new(503, format!("{} has sent nothing for {} s", self.topic, STILL_MAX.as_secs()));
+            let still =
+                |_| Failure::new(503, format!("no records received from {} for {} s", self.topic, STILL_MAX.as_secs()));
             let polled = timeout(STILL_MAX, self.consumer.poll()).await.map_err(still)??;
             // The next fetch leaves now, so that the broker works meanwhile. Pages of other users are answered too.
             tokio::task::yield_now().await;

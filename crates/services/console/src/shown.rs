@@ -127,7 +127,7 @@ pub(crate) fn kind(part: &Part<'_>) -> Option<&'static str> {
             Some("u") => "Debezium: a row was changed",
             Some("d") => "Debezium: a row was deleted",
             Some("r") => "Debezium: a row of the first snapshot",
-            Some("t") => "Debezium: a table was emptied",
+            Some("t") => "Debezium: a table was truncated",
             _ => "Debezium",
         });
     }

@@ -108,12 +108,14 @@ pub(crate) async fn show(service: &Service, desk: &Desk, name: &str) -> Replied 
 
 pub(crate) async fn make(desk: &Desk, body: &Value) -> Replied {
     let name = body["name"].as_str().filter(|name| !name.is_empty());
-    let name = name.ok_or_else(|| Failure::wrong("a topic has a `name`"))?;
+    let name = name.ok_or_else(|| Failure::wrong("the topic `name` is required"))?;
     let number = |field: &str| match &body[field] {
         Value::Null => Ok(None),
-        value => value.as_i64().map(Some).ok_or_else(|| Failure::wrong(format!("`{field}` is a number, not {value}"))),
+        value => {
+            value.as_i64().map(Some).ok_or_else(|| Failure::wrong(format!("`{field}` must be a number, not {value}")))
+        }
     };
-    let too_many = |_| Failure::wrong("so many partitions or replicas cannot be");
+    let too_many = |_| Failure::wrong("the partition count or replication factor is out of range");
     let configs = body["configs"].as_object().into_iter().flatten();
     let configs = configs.filter_map(|(name, value)| Some((name.clone(), value.as_str()?.to_owned())));
     let topic = NewTopic {

@@ -72,7 +72,7 @@ impl New {
             None => Ok(None),
             Some(value) => match value.parse::<i32>() {
                 Ok(number) if number >= least => Ok(Some(number)),
-                _ => Err(invalid(name, &value, &format!("it is a number, at least {least}"))),
+                _ => Err(invalid(name, &value, &format!("must be a number, at least {least}"))),
             },
         };
         let format = text("format").map_or(Some(Format::Binary), Format::parse);
@@ -80,12 +80,12 @@ impl New {
         let start = match text("auto.offset.reset") {
             None | Some("latest") => Start::Latest,
             Some("earliest") => Start::Earliest,
-            Some(other) => return Err(invalid("auto.offset.reset", other, "it is earliest or latest")),
+            Some(other) => return Err(invalid("auto.offset.reset", other, "must be earliest or latest")),
         };
         let commits = match plain("auto.commit.enable").as_deref() {
             None | Some("false") => false,
             Some("true") => true,
-            Some(other) => return Err(invalid("auto.commit.enable", other, "it is true or false")),
+            Some(other) => return Err(invalid("auto.commit.enable", other, "must be true or false")),
         };
         let min_bytes = number("fetch.min.bytes", -1)?.map_or(1, |bytes| bytes.clamp(1, FETCH_BYTES_MAX));
         let wait =
@@ -180,7 +180,7 @@ impl Reader {
             },
         };
         *self = Reader::Idle;
-        let (member, polled) = joined.map_err(|error| Failure::new(500, format!("the consumer broke: {error}")))?;
+        let (member, polled) = joined.map_err(|error| Failure::new(500, format!("the consumer failed: {error}")))?;
         *self = if polled.is_ok() { Reader::Member(member, topics) } else { Reader::Outside(member, topics) };
         Ok(Some(polled?))
     }
@@ -193,7 +193,7 @@ impl Reader {
                 tokio::task::spawn_local(async move {
                     let Ok((member, _)) = joining.await else { return };
                     if let Err(error) = member.leave().await {
-                        tracing::debug!(%error, "a consumer could not leave its group");
+                        tracing::debug!(%error, "consumer failed to leave its group");
                     }
                 });
                 Ok(())
@@ -244,7 +244,7 @@ impl Consumers {
         if all.len() >= CONSUMERS_MAX {
             return Err(Failure::new(
                 429,
-                format!("the proxy has {CONSUMERS_MAX} consumers: delete those that are not used"),
+                format!("the proxy has reached its limit of {CONSUMERS_MAX} consumers: delete unused ones"),
             ));
         }
         let instance = Instance {
@@ -334,7 +334,7 @@ impl Instance {
                 topics.iter().map(|topic| topic.as_str().map(str::to_owned)).collect()
             }
             (None, Some(_)) => {
-                return Err(Failure::new(42204, "a subscription names its topics here: topic_pattern is not taken"));
+                return Err(Failure::new(42204, "topic_pattern is not supported: list the topics to subscribe to"));
             }
             _ => None,
         };
@@ -385,7 +385,7 @@ impl Instance {
                 Err(illegal(format!("No current assignment for partition {}-{}", place.0, place.1)))
             }
             Reader::Outside(..) | Reader::Member(..) | Reader::Joining(..) => {
-                Err(illegal("positions are set for an assignment here, not for a subscription".to_owned()))
+                Err(illegal("seeking is supported only with a manual assignment, not with a subscription".to_owned()))
             }
         }
     }

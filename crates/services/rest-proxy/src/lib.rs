@@ -121,7 +121,9 @@ async fn answer(service: Rc<Service>, mut request: Request) -> Response {
         Err(response) => return response,
     };
     let answered = tokio::task::spawn_local(route(service.proxy(user), request)).await;
-    answered.unwrap_or_else(|error| Reply::from(Failure::new(500, format!("the proxy broke: {error}"))).into_response())
+    answered.unwrap_or_else(|error| {
+        Reply::from(Failure::new(500, format!("internal proxy error: {error}"))).into_response()
+    })
 }
 
 async fn route(proxy: Rc<Proxy>, mut request: Request) -> Response {

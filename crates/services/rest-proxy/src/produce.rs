@@ -148,7 +148,7 @@ impl Stream<'_> {
         let format = match text("type") {
             Some(name) => Some(Format::parse(name).ok_or_else(|| {
                 let all = "BINARY, AVRO, JSON, JSONSCHEMA, PROTOBUF, STRING";
-                Failure::new(400, format!("there is no type {name}: not one of [{all}]"))
+                Failure::new(400, format!("there is no type {name}: expected one of [{all}]"))
             })?),
             None => None,
         };
@@ -236,7 +236,7 @@ fn read(held: &[u8], is_end: bool) -> (Vec<Value>, usize, Option<String>) {
 }
 
 fn wrong(name: &str) -> Failure {
-    Failure::new(400, format!("`{name}` has a value of the wrong kind"))
+    Failure::new(400, format!("`{name}` has a value of the wrong type"))
 }
 
 type Headers = Vec<(String, Option<Vec<u8>>)>;

@@ -188,7 +188,7 @@ impl Call<'_> {
                     number
                         .as_i64()
                         .and_then(|number| i32::try_from(number).ok())
-                        .ok_or_else(|| Failure::new(400, format!("{number} is not the number of a partition")))?,
+                        .ok_or_else(|| Failure::new(400, format!("{number} is not a valid partition number")))?,
                 ),
             };
             ready.push((partition.or(own), encode(&key, of("key"))?, encode(&value, of("value"))?));

@@ -200,7 +200,7 @@ impl Call<'_> {
         let is_only_asked = match body.get("validate_only") {
             None | Some(Value::Null) => false,
             Some(Value::Bool(is_only_asked)) => *is_only_asked,
-            Some(_) => return Err(Failure::new(400, "validate_only is neither true nor false")),
+            Some(_) => return Err(Failure::new(400, "validate_only must be true or false")),
         };
         let topic = NewTopic {
             name: name.clone(),
@@ -364,11 +364,11 @@ fn changes(list: Option<&Value>) -> Result<BTreeMap<String, Option<String>>, Fai
     let change = |change: &Value| {
         only(change, &["name", "value", "operation"])?;
         let name = change.get("name").and_then(Value::as_str);
-        let name = name.ok_or_else(|| Failure::new(400, "a config has no name"))?;
+        let name = name.ok_or_else(|| Failure::new(400, "a config entry is missing its name"))?;
         let value = match change.get("operation").and_then(text).as_deref() {
             None | Some("SET") => change.get("value").and_then(text),
             Some("DELETE") => None,
-            Some(other) => return Err(Failure::new(400, format!("the operation {other} is neither SET nor DELETE"))),
+            Some(other) => return Err(Failure::new(400, format!("invalid operation {other}: expected SET or DELETE"))),
         };
         Ok((name.to_owned(), value))
     };

@@ -24,10 +24,11 @@ impl Schema {
             }
             Schema::Avro(schema) => Ok(schema.to_json(&schema.decode(data)?, form)),
             Schema::Json(_) => {
-                serde_json::from_slice(data).map_err(|error| Invalid(format!("it is not JSON: {error}")))
+                serde_json::from_slice(data).map_err(|error| Invalid(format!("the data is not JSON: {error}")))
             }
             Schema::Protobuf(schema) => {
-                let place = wire::take_indexes(data).ok_or_else(|| Invalid("it names no message".to_owned()))?;
+                let place = wire::take_indexes(data)
+                    .ok_or_else(|| Invalid("the data has no valid Protobuf message indexes".to_owned()))?;
                 schema.decode(&place.0, place.1)
             }
         }
@@ -40,9 +41,12 @@ impl Schema {
     pub fn encode(&self, json: &Json, form: Form) -> Result<Vec<u8>, Invalid> {
         match self {
             Schema::Avro(schema) if schema.is_plain_bytes() => {
-                let text = json.as_str().ok_or_else(|| Invalid("bytes are expected, as a text".to_owned()))?;
+                let text = json.as_str().ok_or_else(|| Invalid("expected bytes as a text string".to_owned()))?;
                 text.chars()
-                    .map(|c| u8::try_from(u32::from(c)).map_err(|_| Invalid(format!("{c} is no byte"))))
+                    .map(|c| {
+                        u8::try_from(u32::from(c))
+                            .map_err(|_| Invalid(format!("character {c} is out of range for a byte")))
+                    })
                     .collect()
             }
             Schema::Avro(schema) => schema.encode(json, form),

@@ -34,7 +34,8 @@ impl Schema {
     /// When the text is no JSON Schema, or refers to a document that is not there.
     pub fn parse(source: &str, imports: &[Import]) -> Result<Schema, Invalid> {
         let document = |name: &str, source: &str| {
-            let json = serde_json::from_str(source).map_err(|error| Invalid(format!("it is not JSON: {error}")))?;
+            let json =
+                serde_json::from_str(source).map_err(|error| Invalid(format!("the schema is not JSON: {error}")))?;
             Ok(Document { name: name.to_owned(), json })
         };
         let mut documents = vec![document("", source)?];

@@ -52,7 +52,7 @@ impl Part {
                 None
             }
             Some(id) => Some(format!("its {purpose} has the schema id {id}, which subject {subject} lacks")),
-            None => Some(format!("its {purpose} names no schema, and has to name one of subject {subject}")),
+            None => Some(format!("its {purpose} names no schema, but must use one from subject {subject}")),
         }
     }
 }

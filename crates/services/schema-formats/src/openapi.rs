@@ -133,7 +133,7 @@ pub fn document(title: &str, description: &str, calls: &[Call], schemas: &Json) 
         "paths": paths,
         "components": {
             "schemas": schemas,
-            "responses": {"Refused": {"description": "The reason why not", "content": error}},
+            "responses": {"Refused": {"description": "The reason the request failed", "content": error}},
             "securitySchemes": {"password": {"type": "http", "scheme": "basic"}},
         },
     })

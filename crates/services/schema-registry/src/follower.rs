@@ -43,7 +43,7 @@ impl Follower {
             let started = std::thread::Builder::new().name("schemas".to_owned()).spawn(|| run(cluster, copy, asked));
             if let Err(error) = started {
                 // Each question is answered with that.
-                tracing::error!(%error, "the schemas of records are not read");
+                tracing::error!(%error, "failed to spawn the schema reader thread");
             }
             Running { state, asks }
         })
@@ -61,12 +61,12 @@ impl Follower {
     /// When they cannot be read.
     pub fn read(&self) -> Result<State, String> {
         let (asks, (reply, answer)) = (&self.running().asks, oneshot::channel());
-        asks.try_send(reply).map_err(|_| "too many wait for them".to_owned())?;
+        asks.try_send(reply).map_err(|_| "too many pending schema reads".to_owned())?;
         // The caller may belong to a runtime, where waiting so is refused.
         let waited = std::thread::scope(|scope| scope.spawn(|| answer.blocking_recv()).join());
         match waited {
             Ok(Ok(read)) => read.map_err(|refusal| refusal.message)?,
-            _ => return Err("nobody reads them".to_owned()),
+            _ => return Err("the schema reader is not running".to_owned()),
         }
         Ok(self.running().state.lock().unwrap_or_else(PoisonError::into_inner).clone())
     }
@@ -83,8 +83,8 @@ impl Follower {
             };
             match tokio::time::timeout(PATIENCE, asked).await {
                 Ok(Ok(read)) => read.map_err(|refusal| refusal.message),
-                Ok(Err(_)) => Err("nobody reads them".to_owned()),
-                Err(_) => Err("they were not read in time".to_owned()),
+                Ok(Err(_)) => Err("the schema reader is not running".to_owned()),
+                Err(_) => Err("timed out reading schemas".to_owned()),
             }
         }
     }
@@ -93,7 +93,7 @@ impl Follower {
 fn run(cluster: Cluster, copy: Arc<Mutex<State>>, asked: mpsc::Receiver<Reply>) {
     match tokio::runtime::Builder::new_current_thread().enable_all().build() {
         Ok(runtime) => LocalSet::new().block_on(&runtime, follow(cluster, copy, asked)),
-        Err(error) => tracing::error!(%error, "the schemas of records are not read"),
+        Err(error) => tracing::error!(%error, "failed to start the schema reader's runtime"),
     }
 }
 

@@ -110,7 +110,7 @@ pub async fn connect_with(cluster: Cluster, channel: network::ChannelOptions) ->
             Ok(client) => return client,
             Err(error) => {
                 if !std::mem::replace(&mut is_told, true) {
-                    tracing::info!(%error, "{client_id} waits for its cluster");
+                    tracing::info!(%error, "{client_id} is waiting to connect to the cluster");
                 }
                 tokio::time::sleep(RETRY).await;
             }

@@ -103,7 +103,7 @@ impl Topic {
 
     /// Waits until all before `end` is in the state.
     pub(crate) async fn wait_for(&self, end: i64) -> Result<(), Refusal> {
-        let late = || Refusal::new(50003, format!("{TOPIC} cannot be read: see the registry's log, and try again"));
+        let late = || Refusal::new(50003, format!("{TOPIC} cannot be read: check the registry's log and try again"));
         self.log.wait_for(end, PATIENCE).await.then_some(()).ok_or_else(late)
     }
 

@@ -230,18 +230,21 @@ impl Users {
 
     /// Logs in to the cluster once, and says how it was done.
     async fn show(&self, logins: &Logins, credentials: &Credentials) -> Result<Cluster, Refusal> {
-        let unavailable = |why: String| Refusal::new(50302, format!("nobody can log in now: {why}"));
+        let unavailable = |why: String| Refusal::new(50302, format!("authentication is currently unavailable: {why}"));
         let is_password = matches!(credentials, Credentials::Password { .. });
         let what = if is_password { "a name and a password" } else { "a token" };
-        let mut last = Refusal::new(401, format!("nobody logs in to the cluster with {what}"));
+        let mut last = Refusal::new(401, format!("the cluster does not support authentication with {what}"));
         for way in logins.ways.iter().filter(|way| way.is_by_password() == is_password) {
             let channel = self.channel(way.of(credentials).map_err(|error| unavailable(error.into()))?);
             for address in logins.bootstrap.split(',') {
                 match Channel::connect(address.trim(), channel.clone()).await {
                     Ok(_) => return Ok(Cluster { bootstrap: logins.bootstrap.clone(), security: channel.security }),
                     Err(ChannelError::Refused { reason, .. }) => {
-                        tracing::debug!(%reason, "a login over HTTP was refused");
-                        last = Refusal::new(401, format!("the cluster knows no user with such {what}"));
+                        tracing::debug!(%reason, "HTTP login rejected");
+                        last = Refusal::new(
+                            401,
+                            format!("authentication failed: the cluster knows no user with such {what}"),
+                        );
                         break;
                     }
                     Err(error) => last = unavailable(error.to_string()),
@@ -335,7 +338,8 @@ impl User {
             })
             .collect();
         let (admin, now) = (Admin::new(client.clone()), Instant::now());
-        let failed = |error: client::Error| Refusal::new(50302, format!("the user's rights are not known: {error}"));
+        let failed =
+            |error: client::Error| Refusal::new(50302, format!("failed to look up the user's permissions: {error}"));
         let mut learned = Vec::new();
         if !topics.is_empty() {
             let rights = admin.rights_on_topics(&topics).await.map_err(failed)?;

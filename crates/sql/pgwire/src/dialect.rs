@@ -158,7 +158,7 @@ impl Query {
     /// # Errors
     /// When it is none, or names something that is not there.
     pub fn new(text: &str, catalog: &Catalog) -> std::result::Result<Query, Refusal> {
-        let Some(query) = parse(text)? else { return refuse("0A000", "only SELECT is answered here") };
+        let Some(query) = parse(text)? else { return refuse("0A000", "only SELECT is supported here") };
         let mut compiler = Compiler::new(catalog);
         let node = compiler.query(&query, None)?;
         Ok(Query { node, scans: compiler.scans })
@@ -169,7 +169,7 @@ impl Query {
     /// # Errors
     /// As with [`Query::new`].
     pub fn parameters(text: &str, declared: &[Kind], catalog: &Catalog) -> std::result::Result<Vec<Kind>, Refusal> {
-        let Some(query) = parse(text)? else { return refuse("0A000", "only SELECT is answered here") };
+        let Some(query) = parse(text)? else { return refuse("0A000", "only SELECT is supported here") };
         let mut compiler = Compiler::new(catalog);
         let slot = |of: &Kind| Rc::new(Cell::new(if of.0 == 0 { Kind::UNKNOWN } else { *of }));
         compiler.parameters = declared.iter().map(slot).collect();

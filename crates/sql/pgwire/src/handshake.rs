@@ -65,7 +65,7 @@ impl<'a> Handshake<'a> {
             let progress = match self.login.take() {
                 None => self.start(&mut Reader(&body), output)?,
                 Some(login) if kind == b'p' => self.authenticate(login, &mut Reader(&body), output)?,
-                Some(_) => return Err(Broken("a client has to log in first")),
+                Some(_) => return Err(Broken("the client must authenticate first")),
             };
             let Progress::Pending(next) = progress else { return Ok(progress) };
             self = next;
@@ -77,7 +77,7 @@ impl<'a> Handshake<'a> {
         match body.int32()? {
             SSL_REQUEST if std::mem::take(&mut self.offers_tls) => {
                 if !self.input.is_empty() {
-                    return Err(Broken("nothing may follow a request to encrypt in clear text"));
+                    return Err(Broken("received unencrypted data after SSL request"));
                 }
                 output.push(b'S');
                 return Ok(Progress::Encrypt(self));
@@ -98,7 +98,7 @@ impl<'a> Handshake<'a> {
                 self.login = Some(Box::new(Login { accounts, user: user.to_owned(), exchange, has_started: false }));
                 write_authentication(output, 10, format!("{SCRAM}\0\0").as_bytes());
             }
-            _ => return Err(Broken("only version 3 of the protocol is spoken here")),
+            _ => return Err(Broken("only protocol version 3 is supported")),
         }
         Ok(Progress::Pending(self))
     }
@@ -112,9 +112,10 @@ impl<'a> Handshake<'a> {
         let mut message = body.0;
         if !std::mem::replace(&mut login.has_started, true) {
             if body.text()? != SCRAM {
-                return Err(Broken("clients log in by SCRAM-SHA-256"));
+                return Err(Broken("only SCRAM-SHA-256 authentication is supported"));
             }
-            let length = usize::try_from(body.int32()?).map_err(|_| Broken("a login has a first message"))?;
+            let length =
+                usize::try_from(body.int32()?).map_err(|_| Broken("a login must include an initial SASL response"))?;
             message = body.bytes(length)?;
         }
         Ok(match login.exchange.step(message, login.accounts) {

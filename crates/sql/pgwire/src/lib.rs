@@ -224,7 +224,7 @@ impl Connection {
                 Writer::message(&mut self.output, b'3', |_| {});
             }
             (b'H', _) => {}
-            _ => self.refuse("0A000", "this message means nothing here", None),
+            _ => self.refuse("0A000", "unsupported message type", None),
         }
         Ok(None)
     }

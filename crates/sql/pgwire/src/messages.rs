@@ -13,7 +13,7 @@ pub(crate) fn take_message(
     let Some(length) = input.get(start..).and_then(<[u8]>::first_chunk) else { return Ok(None) };
     let length = u32::from_be_bytes(*length) as usize;
     if !(4..=bytes_max).contains(&length) {
-        return Err(Broken("a message is too long, or this is another protocol"));
+        return Err(Broken("invalid message length, or the client is using a different protocol"));
     }
     let Some(body) = input.get(start + 4..start + length) else { return Ok(None) };
     let message = (if has_type { input[0] } else { 0 }, body.to_vec());
@@ -39,7 +39,8 @@ pub(crate) struct Reader<'a>(pub(crate) &'a [u8]);
 
 impl<'a> Reader<'a> {
     pub(crate) fn bytes(&mut self, length: usize) -> Result<&'a [u8], Broken> {
-        let (bytes, rest) = self.0.split_at_checked(length).ok_or(Broken("a message is shorter than it says"))?;
+        let (bytes, rest) =
+            self.0.split_at_checked(length).ok_or(Broken("a message is shorter than its contents require"))?;
         self.0 = rest;
         Ok(bytes)
     }
@@ -59,8 +60,8 @@ impl<'a> Reader<'a> {
 
     /// A text that ends with a 0.
     pub(crate) fn text(&mut self) -> Result<&'a str, Broken> {
-        let end = self.0.iter().position(|byte| *byte == 0).ok_or(Broken("a text has no end"))?;
-        let text = std::str::from_utf8(self.bytes(end)?).map_err(|_| Broken("a text is not UTF-8"))?;
+        let end = self.0.iter().position(|byte| *byte == 0).ok_or(Broken("a string has no ending null byte"))?;
+        let text = std::str::from_utf8(self.bytes(end)?).map_err(|_| Broken("a string is not valid UTF-8"))?;
         self.byte()?;
         Ok(text)
     }

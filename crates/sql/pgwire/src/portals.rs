@@ -15,11 +15,11 @@ impl Connection {
         let formats = body.list(Reader::int16)?;
         let values = body.list(|body| match body.int32()? {
             -1 => Ok(None),
-            length => body.bytes(usize::try_from(length).map_err(|_| Broken("a parameter has a length"))?).map(Some),
+            length => body.bytes(usize::try_from(length).map_err(|_| Broken("invalid parameter length"))?).map(Some),
         })?;
         let results = body.list(Reader::int16)?;
         let Some(Statement { text, parameters }) = self.statements.get(statement) else {
-            self.refuse("26000", "there is no statement of this name", None);
+            self.refuse("26000", "there is no prepared statement with this name", None);
             return Ok(());
         };
         let (mut literals, mut bytes) = (Vec::new(), 0);
@@ -27,7 +27,7 @@ impl Connection {
             let is_binary = formats.get(at).or(formats.first().filter(|_| formats.len() == 1)) == Some(&1);
             let kind = parameters.get(at).copied().unwrap_or(0);
             let Some(literal) = datum::literal(*value, kind, is_binary) else {
-                self.refuse("22P03", "a parameter is not of its type; send it as text", None);
+                self.refuse("22P03", "a parameter value is invalid for its type; send it as text", None);
                 return Ok(());
             };
             bytes += literal.len();
@@ -57,7 +57,7 @@ impl Connection {
             let Some(portal) = self.portals.get(name) else {
                 match self.cursor_columns(name) {
                     Some(columns) => self.columns(&columns),
-                    None => self.refuse("34000", "there is no portal of this name", None),
+                    None => self.refuse("34000", "there is no portal with this name", None),
                 }
                 return Ok(None);
             };
@@ -65,7 +65,7 @@ impl Connection {
             return Ok(Some(Demand::Describe(portal.text.clone())));
         }
         let Some(Statement { text, parameters }) = self.statements.get(name) else {
-            self.refuse("26000", "there is no statement of this name", None);
+            self.refuse("26000", "there is no prepared statement with this name", None);
             return Ok(None);
         };
         let count = parameters_in(text).max(parameters.len());
@@ -97,7 +97,7 @@ impl Connection {
     pub(super) fn execute(&mut self, body: &mut Reader<'_>) -> Result<Option<Demand>, Broken> {
         let (name, most) = (body.text()?.to_owned(), usize::try_from(body.int32()?).unwrap_or(0));
         let Some(portal) = self.portals.get(&name) else {
-            self.refuse("34000", "there is no portal of this name", None);
+            self.refuse("34000", "there is no portal with this name", None);
             return Ok(None);
         };
         let most = if most == 0 { usize::MAX } else { most };

@@ -52,24 +52,24 @@ const fn of(name: &'static str, forms: &'static str, what: &'static str, kind: K
 }
 
 pub(crate) static ALL: &[Aggregate] = &[
-    of("COUNT", "T? -> BIGINT", "how many rows there are, or how many with a value", Kind::Count, true),
-    of("COUNT_DISTINCT", "T -> BIGINT", "how many values there are", Kind::CountDistinct, true),
+    of("COUNT", "T? -> BIGINT", "the number of rows, or of non-NULL values", Kind::Count, true),
+    of("COUNT_DISTINCT", "T -> BIGINT", "the number of distinct values", Kind::CountDistinct, true),
     of("SUM", "N -> N", "the sum", Kind::Sum, true),
-    of("SUM_LIST", "ARRAY<N> -> N", "the sum of all items", Kind::SumList, true),
+    of("SUM_LIST", "ARRAY<N> -> N", "the sum of all array elements", Kind::SumList, true),
     of("AVG", "N -> DOUBLE", "the mean", Kind::Average, true),
-    of("STDDEV_SAMP", "N -> DOUBLE", "the variance of a sample", Kind::Deviation { is_root: false }, true),
-    of("STDDEV_SAMPLE", "N -> DOUBLE", "the standard deviation of a sample", Kind::Deviation { is_root: true }, true),
-    of("CORRELATION", "DOUBLE, DOUBLE -> DOUBLE", "Pearson's correlation of both", Kind::Correlation, true),
+    of("STDDEV_SAMP", "N -> DOUBLE", "the sample variance", Kind::Deviation { is_root: false }, true),
+    of("STDDEV_SAMPLE", "N -> DOUBLE", "the sample standard deviation", Kind::Deviation { is_root: true }, true),
+    of("CORRELATION", "DOUBLE, DOUBLE -> DOUBLE", "the Pearson correlation coefficient", Kind::Correlation, true),
     of("MIN", "T -> T", "the least", Kind::Min, false),
     of("MAX", "T -> T", "the greatest", Kind::Max, false),
-    of("ATTR", "T -> T", "the value where all are equal", Kind::Attribute, true),
-    of("COLLECT_LIST", "T -> ARRAY<T>", "all in an array", Kind::Collect { is_set: false }, true),
-    of("COLLECT_SET", "T -> ARRAY<T>", "each once in an array", Kind::Collect { is_set: true }, false),
-    of("HISTOGRAM", "STRING -> MAP<STRING, BIGINT>", "how often each is there", Kind::Histogram, true),
-    of("EARLIEST_BY_OFFSET", "T -> T", "the first, or the first so many", Kind::Earliest, false),
-    of("LATEST_BY_OFFSET", "T -> T", "the last, or the last so many", Kind::Latest, false),
-    of("TOPK", "T, U.. -> ARRAY<T>", "the greatest so many", Kind::Top { is_distinct: false }, false),
-    of("TOPKDISTINCT", "T -> ARRAY<T>", "the greatest so many, each once", Kind::Top { is_distinct: true }, false),
+    of("ATTR", "T -> T", "the common value, if all values are equal", Kind::Attribute, true),
+    of("COLLECT_LIST", "T -> ARRAY<T>", "an array of all values", Kind::Collect { is_set: false }, true),
+    of("COLLECT_SET", "T -> ARRAY<T>", "an array of the distinct values", Kind::Collect { is_set: true }, false),
+    of("HISTOGRAM", "STRING -> MAP<STRING, BIGINT>", "the count of each distinct value", Kind::Histogram, true),
+    of("EARLIEST_BY_OFFSET", "T -> T", "the first value, or the first N values", Kind::Earliest, false),
+    of("LATEST_BY_OFFSET", "T -> T", "the last value, or the last N values", Kind::Latest, false),
+    of("TOPK", "T, U.. -> ARRAY<T>", "the K largest values", Kind::Top { is_distinct: false }, false),
+    of("TOPKDISTINCT", "T -> ARRAY<T>", "the K largest distinct values", Kind::Top { is_distinct: true }, false),
 ];
 
 /// `COUNT`.
@@ -126,7 +126,10 @@ impl Call {
                     _ => {
                         return refuse(
                             at,
-                            format!("after the value {} takes a count and if it ignores NULL", aggregate.name),
+                            format!(
+                                "after the value, {} takes only a positive count and an ignore-NULLs flag",
+                                aggregate.name
+                            ),
                         );
                     }
                 }
@@ -138,7 +141,10 @@ impl Call {
                 _ => {
                     return refuse(
                         at,
-                        format!("{} ends with how many it gives: {}(price, 3)", aggregate.name, aggregate.name),
+                        format!(
+                            "the last argument of {} must be a positive count: {}(price, 3)",
+                            aggregate.name, aggregate.name
+                        ),
                     );
                 }
             }

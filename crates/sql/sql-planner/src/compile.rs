@@ -68,7 +68,7 @@ impl<'a> Compiler<'a> {
     pub(crate) fn condition(&mut self, written: &Expression) -> Result<Expr> {
         let test = self.compile(written)?;
         if test.of != Type::Boolean {
-            return refuse(written.at, format!("a condition is true or false, and this is {}", test.of));
+            return refuse(written.at, format!("a condition must be BOOLEAN, not {}", test.of));
         }
         Ok(test)
     }
@@ -142,12 +142,15 @@ impl<'a> Compiler<'a> {
             Written::Column { table, name } => return self.column(at, table.as_deref(), name),
             Written::Call { name, arguments, star } => return self.call(at, name, arguments, *star),
             Written::Lambda { .. } => {
-                return refuse(at, "a lambda stands in TRANSFORM, FILTER and REDUCE: TRANSFORM(numbers, x => x + 1)");
+                return refuse(
+                    at,
+                    "a lambda is allowed only in TRANSFORM, FILTER and REDUCE: TRANSFORM(numbers, x => x + 1)",
+                );
             }
             Written::Negate(a) => {
                 let a = self.compile(a)?;
                 if !a.of.is_number() {
-                    return refuse(at, format!("only a number has a sign, and this is {}", a.of));
+                    return refuse(at, format!("unary minus requires a number, not {}", a.of));
                 }
                 let of = a.of.clone();
                 (Kind::Negate(Box::new(a)), of)
@@ -196,7 +199,12 @@ impl<'a> Compiler<'a> {
             (Some((place, _)), None) => Ok(place),
             (Some((_, one)), Some((_, other))) => {
                 let (one, other) = (&one.table, &other.table);
-                refuse(at, format!("{name} may be that of {one} or of {other}; write {one}.{name} or {other}.{name}"))
+                refuse(
+                    at,
+                    format!(
+                        "column {name} is ambiguous between {one} and {other}; write {one}.{name} or {other}.{name}"
+                    ),
+                )
             }
             (None, _) => {
                 if let Some(table) = table
@@ -241,12 +249,12 @@ impl<'a> Compiler<'a> {
 
     fn compare(&mut self, at: usize, comparison: Comparison, a: &Expression, b: &Expression) -> Result<Expr> {
         if matches!(a.kind, Written::Null) || matches!(b.kind, Written::Null) {
-            return refuse(at, "nothing equals NULL; write IS NULL or IS NOT NULL");
+            return refuse(at, "cannot compare with NULL; write IS NULL or IS NOT NULL");
         }
         let (a, b) = self.pair(at, a, b)?;
         let has_order = !matches!(a.of, Type::Array(_) | Type::Map(..) | Type::Struct(_) | Type::Boolean);
         if !has_order && !matches!(comparison, Comparison::Equal | Comparison::NotEqual) {
-            return refuse(at, format!("{} has no order; only = and <> compare it", a.of));
+            return refuse(at, format!("{} values cannot be ordered; compare them only with = or <>", a.of));
         }
         Ok(Expr { kind: Kind::Compare(comparison, Box::new(a), Box::new(b)), of: Type::Boolean })
     }
@@ -303,7 +311,7 @@ impl<'a> Compiler<'a> {
             Binary::Divide => Arithmetic::Divide,
             Binary::Remainder => Arithmetic::Remainder,
             _ => {
-                return refuse(at, format!("|| joins texts, and these are {} and {}; CAST them AS STRING", a.of, b.of));
+                return refuse(at, format!("|| concatenates strings, not {} and {}; CAST them AS STRING", a.of, b.of));
             }
         };
         let Some(of) = result_of(operator, &a.of, &b.of) else {
@@ -349,7 +357,8 @@ impl<'a> Compiler<'a> {
         let boolean = |kind| Expr { kind, of: Type::Boolean };
         let tests =
             groups.into_iter().map(|(of, items)| boolean(Kind::In(Box::new(cast_to(found.clone(), &of)), items)));
-        let test = tests.reduce(|a, b| boolean(Kind::Or(Box::new(a), Box::new(b)))).expect("there is a first group");
+        let test =
+            tests.reduce(|a, b| boolean(Kind::Or(Box::new(a), Box::new(b)))).expect("there is at least one group");
         Ok((test.kind, Type::Boolean))
     }
 
@@ -394,7 +403,10 @@ impl<'a> Compiler<'a> {
             Type::Array(of) => {
                 let found = self.compile(index)?;
                 if !matches!(found.of, Type::Int | Type::BigInt) {
-                    return refuse(index.at, format!("items are counted, and this is {}; write [1]", found.of));
+                    return refuse(
+                        index.at,
+                        format!("an array index must be an integer, not {}; for example, [1]", found.of),
+                    );
                 }
                 Ok((Kind::Item(Box::new(value), Box::new(found)), (*of).clone()))
             }
@@ -402,7 +414,7 @@ impl<'a> Compiler<'a> {
                 let key = self.of_type(index, &key)?;
                 Ok((Kind::Entry(Box::new(value), Box::new(key)), (*of).clone()))
             }
-            of => refuse(at, format!("[..] reads an item of an ARRAY or a MAP, and this is {of}")),
+            of => refuse(at, format!("[..] requires an ARRAY or a MAP, not {of}")),
         }
     }
 
@@ -411,7 +423,7 @@ impl<'a> Compiler<'a> {
             return self.walk(at, name, walk, arguments);
         }
         if crate::aggregates::find(name).is_some() {
-            return refuse(at, format!("{name} puts rows together; it stands in SELECT or HAVING, with GROUP BY"));
+            return refuse(at, format!("aggregate function {name} is allowed only in SELECT or HAVING, with GROUP BY"));
         }
         if let Some(of) = functions::is_now(name, arguments.len()) {
             return Ok(Expr { kind: Kind::Now(self.clock), of });
@@ -427,7 +439,10 @@ impl<'a> Compiler<'a> {
             return refuse(at, format!("{name} takes values, not *"));
         }
         if function.makes_rows && !std::mem::take(&mut self.makes_rows) {
-            return refuse(at, format!("{name} makes rows; it stands in SELECT, and not within another such function"));
+            return refuse(
+                at,
+                format!("table function {name} is allowed only in SELECT, and not inside another table function"),
+            );
         }
         let (written, mut arguments) = (arguments, Vec::new());
         // Texts in quotes take the type of the others.
@@ -439,7 +454,10 @@ impl<'a> Compiler<'a> {
             arguments.push(match &argument.kind {
                 Written::Column { table: None, name: unit } if place == 0 && function.forms.starts_with("UNIT") => {
                     if crate::parser::millis_of(unit).is_none() {
-                        return refuse(argument.at, format!("{unit} is no unit of time; write DAYS or HOURS"));
+                        return refuse(
+                            argument.at,
+                            format!("{unit} is not a time unit; use one such as DAYS or HOURS"),
+                        );
                     }
                     Expr::literal(unit.as_str().into(), Type::String)
                 }

@@ -337,7 +337,7 @@ impl Expr {
                 text.into()
             }
             Kind::Walk(walk, values, lambdas) => crate::expr::lambda::walk(*walk, &all(values, scope), lambdas, scope),
-            _ => unreachable!("the others are evaluated in place"),
+            _ => unreachable!("other kinds are evaluated inline"),
         }
     }
 }

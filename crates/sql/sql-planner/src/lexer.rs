@@ -64,7 +64,7 @@ fn token(text: &str, at: usize, first: char) -> Result<(Kind, usize)> {
         }
         _ => match SYMBOLS.iter().find(|symbol| text[at..].starts_with(**symbol)) {
             Some(symbol) => Ok((Kind::Symbol(symbol), at + symbol.len())),
-            None => refuse(at, format!("{first:?} means nothing here")),
+            None => refuse(at, format!("unexpected character {first:?}")),
         },
     }
 }
@@ -92,7 +92,7 @@ fn skip_blanks(text: &str, mut at: usize) -> Result<usize> {
         } else if rest.starts_with("/*") {
             match rest.find("*/") {
                 Some(length) => at += length + 2,
-                None => return refuse(at, "this comment has no end; write */"),
+                None => return refuse(at, "this comment has no end; close it with */"),
             }
         } else {
             return Ok(at);
@@ -149,7 +149,7 @@ pub(crate) fn substitute(text: &str, variables: &BTreeMap<String, String>) -> Re
         let name = &text[start + 2..end];
         let found = variables.iter().find(|(known, _)| known.eq_ignore_ascii_case(name));
         let Some((_, value)) = found else {
-            return refuse(start, format!("there is no variable {name}; write DEFINE {name} = '..'; first"));
+            return refuse(start, format!("there is no variable {name}; define it first with DEFINE {name} = '..';"));
         };
         done.push_str(&text[at..start]);
         done.push_str(value);

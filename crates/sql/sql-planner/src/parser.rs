@@ -187,7 +187,7 @@ impl Parser {
         }
         match self.advance() {
             Kind::Word(text) | Kind::Quoted(text) => Ok(Name { text, at }),
-            _ => unreachable!("a name is a word or quoted"),
+            _ => unreachable!("a name is a word or a quoted identifier"),
         }
     }
 
@@ -224,7 +224,7 @@ impl Parser {
         self.advance();
         match count.checked_mul(unit) {
             Some(millis) if millis < i64::MAX as u64 => Ok(Duration::from_millis(millis)),
-            _ => refuse(at, "this time is too long"),
+            _ => refuse(at, "this duration is too long"),
         }
     }
 
@@ -269,7 +269,7 @@ impl Parser {
             "SELECT" | "WITH" => return Ok(Statement::Select(Box::new(self.query()?))),
             "CREATE" | "INSERT" | "DROP" | "ALTER" | "SET" | "UNSET" | "DEFINE" | "UNDEFINE" | "SHOW" | "LIST"
             | "DESCRIBE" | "EXPLAIN" | "PRINT" | "ASSERT" | "TERMINATE" | "PAUSE" | "RESUME" => {}
-            _ => return refuse(at, format!("no statement begins with {first}; write SELECT, CREATE, INSERT, SHOW ..")),
+            _ => return refuse(at, format!("unknown statement {first}; expected SELECT, CREATE, INSERT, SHOW ..")),
         }
         self.advance();
         match first.as_str() {
@@ -278,30 +278,32 @@ impl Parser {
             "DROP" => self.drop(),
             "ALTER" => self.alter(),
             "SET" => {
-                let name = self.text("a setting's name")?;
+                let name = self.text("a setting name")?;
                 self.need_symbol("=")?;
                 Ok(Statement::Set(name, self.text("its value")?))
             }
-            "UNSET" => Ok(Statement::Unset(self.text("a setting's name")?)),
+            "UNSET" => Ok(Statement::Unset(self.text("a setting name")?)),
             "DEFINE" => {
-                let name = self.name("a variable's name")?.text;
+                let name = self.name("a variable name")?.text;
                 self.need_symbol("=")?;
                 Ok(Statement::Define(name, self.text("its value")?))
             }
-            "UNDEFINE" => Ok(Statement::Undefine(self.name("a variable's name")?.text)),
+            "UNDEFINE" => Ok(Statement::Undefine(self.name("a variable name")?.text)),
             "SHOW" | "LIST" => {
                 let at = self.at();
-                let Kind::Word(text) = self.advance() else { return refuse(at, "write SHOW STREAMS or SHOW TABLES") };
+                let Kind::Word(text) = self.advance() else {
+                    return refuse(at, "expected SHOW STREAMS or SHOW TABLES");
+                };
                 self.word("EXTENDED");
                 Ok(Statement::Show { what: Name { text, at } })
             }
             "DESCRIBE" => {
                 let is_function = self.word("FUNCTION");
-                let name = self.name("a stream's or table's name")?;
+                let name = self.name("a stream or table name")?;
                 self.word("EXTENDED");
                 Ok(Statement::Describe { name, is_function })
             }
-            "EXPLAIN" if self.is_name() => Ok(Statement::ExplainQuery(self.name("a query's id")?)),
+            "EXPLAIN" if self.is_name() => Ok(Statement::ExplainQuery(self.name("a query id")?)),
             "EXPLAIN" => {
                 self.deeper()?;
                 Ok(Statement::Explain(Box::new(self.one()?)))
@@ -315,8 +317,7 @@ impl Parser {
     }
 
     fn steer(&mut self, what: Steer) -> Result<Statement> {
-        let query =
-            if self.word("ALL") { None } else { Some(self.name("a query's id, as SHOW QUERIES gives it, or ALL")?) };
+        let query = if self.word("ALL") { None } else { Some(self.name("a query id (see SHOW QUERIES) or ALL")?) };
         Ok(Statement::Steer(what, query))
     }
 
@@ -327,7 +328,7 @@ impl Parser {
                 self.advance();
                 Name { text, at }
             }
-            _ => self.name("a topic's name")?,
+            _ => self.name("a topic name")?,
         };
         let from_beginning = self.words(&["FROM", "BEGINNING"]);
         let limit = if self.word("LIMIT") { Some(self.whole_number()? as usize) } else { None };
@@ -338,7 +339,7 @@ impl Parser {
         let or_replace = self.words(&["OR", "REPLACE"]);
         if self.word("TYPE") {
             let if_not_exists = self.words(&["IF", "NOT", "EXISTS"]);
-            let name = self.name("the type's name")?;
+            let name = self.name("a type name")?;
             self.need_word("AS")?;
             return Ok(Statement::CreateType { name, if_not_exists, of: self.type_name()? });
         }
@@ -352,10 +353,10 @@ impl Parser {
         let create = Create { name, is_table, or_replace, if_not_exists, read_only, settings };
         if self.word("AS") {
             if has_columns {
-                return refuse(create.name.at, "columns come from the query here; leave out the list after the name");
+                return refuse(create.name.at, "the query defines the columns; remove the column list after the name");
             }
             if read_only {
-                return refuse(create.name.at, "a SOURCE reads a topic; leave out SOURCE where a query writes it");
+                return refuse(create.name.at, "a query cannot write to a SOURCE, which is read-only; remove SOURCE");
             }
             return Ok(Statement::CreateAs(create, Box::new(self.query()?)));
         }
@@ -377,13 +378,13 @@ impl Parser {
             return Ok(Vec::new());
         }
         self.in_brackets(|parser| {
-            let name = parser.name("an option's name")?;
+            let name = parser.name("an option name")?;
             parser.need_symbol("=")?;
             let sign = if parser.symbol("-") { "-" } else { "" };
             let value = match parser.kind().clone() {
                 Kind::Word(text) | Kind::Quoted(text) | Kind::Text(text) => text,
                 Kind::Integer(text) | Kind::Decimal(text) | Kind::Float(text) => format!("{sign}{text}"),
-                _ => return parser.wanted("the option's value"),
+                _ => return parser.wanted("an option value"),
             };
             parser.advance();
             Ok(Setting { name, value })
@@ -391,14 +392,14 @@ impl Parser {
     }
 
     fn column(&mut self) -> Result<ColumnOf> {
-        let (name, of) = (self.name("a column's name")?, self.type_name()?);
+        let (name, of) = (self.name("a column name")?, self.type_name()?);
         let role = match () {
             () if self.words(&["PRIMARY", "KEY"]) => Role::PrimaryKey,
             () if self.word("KEY") => Role::Key,
             () if self.word("HEADERS") => Role::Headers,
             () if self.word("HEADER") => {
                 self.need_symbol("(")?;
-                let header = self.text("the header's name")?;
+                let header = self.text("a header name")?;
                 self.need_symbol(")")?;
                 Role::Header(header)
             }
@@ -423,7 +424,7 @@ impl Parser {
                 match digits[..] {
                     [precision] => Ok(TypeName::Decimal(name, precision, 0)),
                     [precision, scale] => Ok(TypeName::Decimal(name, precision, scale)),
-                    _ => refuse(name.at, "write DECIMAL(digits, digits after the point)"),
+                    _ => refuse(name.at, "expected DECIMAL(precision, scale)"),
                 }
             }
             "ARRAY" => {
@@ -450,7 +451,7 @@ impl Parser {
                     if !fields.is_empty() {
                         self.need_symbol(",")?;
                     }
-                    fields.push((self.name("a field's name")?.text, self.type_name()?));
+                    fields.push((self.name("a field name")?.text, self.type_name()?));
                 }
                 Ok(TypeName::Struct(fields))
             }
@@ -470,7 +471,7 @@ impl Parser {
 
     fn insert(&mut self) -> Result<Statement> {
         self.need_word("INTO")?;
-        let name = self.name("a stream's or table's name")?;
+        let name = self.name("a stream or table name")?;
         if self.is_word("WITH") {
             self.settings()?;
         }
@@ -478,7 +479,7 @@ impl Parser {
             return Ok(Statement::InsertSelect(name, Box::new(self.query()?)));
         }
         let columns =
-            if self.is_symbol("(") { self.in_brackets(|parser| parser.name("a column's name"))? } else { Vec::new() };
+            if self.is_symbol("(") { self.in_brackets(|parser| parser.name("a column name"))? } else { Vec::new() };
         self.need_word("VALUES")?;
         Ok(Statement::InsertValues { name, columns, values: self.in_brackets(Parser::expression)? })
     }
@@ -486,7 +487,7 @@ impl Parser {
     fn drop(&mut self) -> Result<Statement> {
         if self.word("TYPE") {
             let if_exists = self.words(&["IF", "EXISTS"]);
-            return Ok(Statement::DropType { name: self.name("the type's name")?, if_exists });
+            return Ok(Statement::DropType { name: self.name("a type name")?, if_exists });
         }
         let is_table = self.stream_or_table()?;
         let if_exists = self.words(&["IF", "EXISTS"]);
@@ -507,7 +508,7 @@ impl Parser {
     }
 
     fn assert(&mut self) -> Result<Statement> {
-        let names = |parser: &mut Parser| parser.in_brackets(|parser| parser.name("a column's name"));
+        let names = |parser: &mut Parser| parser.in_brackets(|parser| parser.name("a column name"));
         if self.words(&["NULL", "VALUES"]) {
             let (name, columns) = (self.name("a name")?, names(self)?);
             self.need_word("KEY")?;
@@ -522,7 +523,7 @@ impl Parser {
         }
         self.words(&["NOT", "EXISTS"]);
         if self.word("TOPIC") {
-            let name = self.name("a topic's name")?;
+            let name = self.name("a topic name")?;
             self.settings()?;
             if self.word("TIMEOUT") {
                 self.duration()?;

@@ -84,7 +84,7 @@ impl Parser {
     fn higher(&mut self) -> Result<()> {
         self.height += 1;
         match self.height > HEIGHT_MAX {
-            true => refuse(self.at(), "this is too long; split it into several columns or queries"),
+            true => refuse(self.at(), "this expression is too long; split it into several columns or queries"),
             false => Ok(()),
         }
     }
@@ -103,7 +103,7 @@ impl Parser {
                     let [left, right] = [all, right].map(|side| Box::new(halved(operator, side)));
                     Expression { at, kind: Kind::Binary(operator, left, right) }
                 }
-                None => all.pop().expect("a chain has parts").1,
+                None => all.pop().expect("an operator chain has at least one operand").1,
             }
         }
         self.height += all.len().ilog2();
@@ -160,7 +160,7 @@ impl Parser {
                 None => self.in_brackets(Parser::expression)?,
             };
             if list.is_empty() {
-                return refuse(at, "IN needs values to compare with; write IN (1, 2)");
+                return refuse(at, "IN requires at least one value, as in IN (1, 2)");
             }
             Kind::In { value: value(), list }
         } else if self.word("LIKE") {
@@ -182,7 +182,7 @@ impl Parser {
         let mut letters = text.chars();
         match (letters.next(), letters.next()) {
             (Some(letter), None) => Ok(letter),
-            _ => refuse(at, "the escape is one character"),
+            _ => refuse(at, "ESCAPE must be a single character"),
         }
     }
 
@@ -228,7 +228,7 @@ impl Parser {
                 self.advance();
                 Ok(name)
             }
-            _ => self.wanted("a field's name"),
+            _ => self.wanted("a field name"),
         }
     }
 

@@ -39,7 +39,7 @@ impl Parser {
             if select.joins.len() == JOINS_MAX {
                 return refuse(
                     join.at,
-                    format!("a query joins {JOINS_MAX} others at most; write a query for a part of it"),
+                    format!("a query can have at most {JOINS_MAX} joins; move some to a separate query"),
                 );
             }
             select.joins.push(join);
@@ -93,7 +93,7 @@ impl Parser {
             "LIMIT" => {
                 self.advance();
                 if self.symbol("-") {
-                    return refuse(at, "LIMIT counts rows; write 0 or more");
+                    return refuse(at, "LIMIT must not be negative");
                 }
                 let limit = self.whole_number()?;
                 select.limit.replace(usize::try_from(limit).unwrap_or(usize::MAX)).is_some()
@@ -137,7 +137,7 @@ impl Parser {
             self.need_symbol("*")?;
             return Ok(Item::Fields(value));
         }
-        let name = if self.word("AS") || self.is_name() { Some(self.name("the column's name")?) } else { None };
+        let name = if self.word("AS") || self.is_name() { Some(self.name("a column name")?) } else { None };
         Ok(Item::Value(value, name))
     }
 
@@ -166,7 +166,7 @@ impl Parser {
         if let [_] = queries[..] {
             return Ok(queries.remove(0));
         }
-        let last = queries.last_mut().expect("there are some");
+        let last = queries.last_mut().expect("there is at least one query");
         // The last clauses are about all of them.
         let (order_by, emit, limit) = (std::mem::take(&mut last.order_by), last.emit.take(), last.limit.take());
         let partition_by = std::mem::take(&mut last.partition_by);
@@ -175,7 +175,7 @@ impl Parser {
 
     /// `name AS (SELECT ..)`.
     fn named_query(&mut self) -> Result<()> {
-        let name = self.name("the query's name")?;
+        let name = self.name("a query name")?;
         self.need_word("AS")?;
         self.need_symbol("(")?;
         let before = self.queries;
@@ -189,7 +189,7 @@ impl Parser {
     fn count_queries(&mut self, more: usize) -> Result<()> {
         self.queries += more;
         match self.queries > QUERIES_MAX {
-            true => refuse(self.at(), format!("there are more than {QUERIES_MAX} queries in this one; split it")),
+            true => refuse(self.at(), format!("there are more than {QUERIES_MAX} nested queries; split the statement")),
             false => Ok(()),
         }
     }

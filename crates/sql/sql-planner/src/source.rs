@@ -286,7 +286,7 @@ impl Options {
             if all.contains_key("FORMAT")
                 && let Some((at, _)) = all.get(one)
             {
-                return refuse(*at, format!("FORMAT is for both key and value; leave out FORMAT or {one}"));
+                return refuse(*at, format!("FORMAT sets both the key and value formats; remove FORMAT or {one}"));
             }
         }
         Ok(Options { all, at })
@@ -304,7 +304,7 @@ impl Options {
         let Some((at, value)) = self.all.get(name) else { return Ok(None) };
         match value.parse() {
             Ok(number) if number > 0 => Ok(Some(number)),
-            _ => refuse(*at, format!("{name} is a whole number from 1 on, not {value}")),
+            _ => refuse(*at, format!("{name} must be a positive whole number, not {value}")),
         }
     }
 
@@ -340,14 +340,14 @@ impl Options {
     pub(crate) fn delimited(&self, format: Format, option: &str) -> Result<Format> {
         let Some((at, value)) = self.all.get(option) else { return Ok(format) };
         if !matches!(format, Format::Delimited(_)) {
-            return refuse(*at, format!("{} has no delimiter; leave out {option}", format.name()));
+            return refuse(*at, format!("format {} has no delimiter; remove {option}", format.name()));
         }
         let mut letters = value.chars();
         match (value.to_uppercase().as_str(), letters.next(), letters.next()) {
             ("TAB", ..) => Ok(Format::Delimited('\t')),
             ("SPACE", ..) => Ok(Format::Delimited(' ')),
             (_, Some(letter), None) if !letter.is_whitespace() => Ok(Format::Delimited(letter)),
-            _ => refuse(*at, format!("{option} is one character, or 'TAB' or 'SPACE'")),
+            _ => refuse(*at, format!("{option} must be a single character, 'TAB' or 'SPACE'")),
         }
     }
 
@@ -355,19 +355,19 @@ impl Options {
     pub(crate) fn wrapped(&self, format: Format, columns: usize) -> Result<Option<bool>> {
         let Some((at, value)) = self.all.get("WRAP_SINGLE_VALUE") else { return Ok(None) };
         if columns != 1 {
-            return refuse(*at, "WRAP_SINGLE_VALUE is for a value of one column; leave it out");
+            return refuse(*at, "WRAP_SINGLE_VALUE requires exactly one value column; remove it");
         }
         let Ok(is_wrapped) = value.to_lowercase().parse::<bool>() else {
-            return refuse(*at, "WRAP_SINGLE_VALUE is true or false");
+            return refuse(*at, "WRAP_SINGLE_VALUE must be true or false");
         };
         if !is_wrapped && format.always_wraps() {
-            return refuse(*at, format!("{} has nothing but messages; leave out WRAP_SINGLE_VALUE", format.name()));
-        }
-        if is_wrapped && !matches!(format, Format::Json | Format::WithSchema(_)) {
             return refuse(
                 *at,
-                format!("{} has nothing to wrap a value in; leave out WRAP_SINGLE_VALUE", format.name()),
+                format!("{} always wraps values in a message; remove WRAP_SINGLE_VALUE", format.name()),
             );
+        }
+        if is_wrapped && !matches!(format, Format::Json | Format::WithSchema(_)) {
+            return refuse(*at, format!("{} does not support wrapped values; remove WRAP_SINGLE_VALUE", format.name()));
         }
         Ok(Some(is_wrapped))
     }
@@ -382,16 +382,18 @@ impl Options {
         };
         match (kind.to_uppercase().as_str(), size) {
             ("SESSION", None) => Ok(Some(Windowing::Session)),
-            ("SESSION", Some((at, _))) => refuse(*at, "sessions have no size; leave out WINDOW_SIZE"),
+            ("SESSION", Some((at, _))) => refuse(*at, "session windows have no size; remove WINDOW_SIZE"),
             ("TUMBLING" | "HOPPING", Some((at, size))) => {
                 let mut parser = crate::parser::Parser::new(size)?;
                 match parser.duration() {
                     Ok(size) => Ok(Some(Windowing::Time(size))),
-                    Err(_) => refuse(*at, format!("WINDOW_SIZE is a time such as '30 SECONDS', not '{size}'")),
+                    Err(_) => refuse(*at, format!("WINDOW_SIZE must be a duration such as '30 SECONDS', not '{size}'")),
                 }
             }
-            ("TUMBLING" | "HOPPING", None) => refuse(*at, "write how long the windows are: WINDOW_SIZE = '1 HOUR'"),
-            _ => refuse(*at, "WINDOW_TYPE is 'TUMBLING', 'HOPPING' or 'SESSION'"),
+            ("TUMBLING" | "HOPPING", None) => {
+                refuse(*at, "this window type requires a size, for example WINDOW_SIZE = '1 HOUR'")
+            }
+            _ => refuse(*at, "WINDOW_TYPE must be 'TUMBLING', 'HOPPING' or 'SESSION'"),
         }
     }
 
@@ -399,14 +401,14 @@ impl Options {
     pub(crate) fn time(&self, columns: &[Declared]) -> Result<Option<TimeColumn>> {
         let Some((at, name)) = self.all.get("TIMESTAMP") else {
             return match self.all.get("TIMESTAMP_FORMAT") {
-                Some((at, _)) => refuse(*at, "TIMESTAMP_FORMAT needs TIMESTAMP, which names the column"),
+                Some((at, _)) => refuse(*at, "TIMESTAMP_FORMAT requires the TIMESTAMP option, which names the column"),
                 None => Ok(None),
             };
         };
         let name = name.trim_matches('`');
         let found = columns.iter().find(|column| column.name.eq_ignore_ascii_case(name));
         let Some(Declared { name, of, .. }) = found else {
-            return refuse(*at, format!("TIMESTAMP names a column, and there is no {name}"));
+            return refuse(*at, format!("invalid TIMESTAMP option: there is no column {name}"));
         };
         let pattern = match self.all.get("TIMESTAMP_FORMAT") {
             Some((at, pattern)) => match Pattern::new(pattern) {
@@ -417,7 +419,7 @@ impl Options {
         };
         let fits = matches!((of, &pattern), (Type::BigInt | Type::Timestamp, None) | (Type::String, Some(_)));
         if !fits {
-            let wanted = "a column with the time is BIGINT or TIMESTAMP, or STRING with a TIMESTAMP_FORMAT";
+            let wanted = "the timestamp column must be BIGINT, TIMESTAMP, or STRING with a TIMESTAMP_FORMAT";
             return refuse(*at, format!("{wanted}; {name} is {of}"));
         }
         Ok(Some(TimeColumn { name: name.clone(), pattern, format: self.text("TIMESTAMP_FORMAT").map(str::to_owned) }))
@@ -472,12 +474,12 @@ pub(crate) fn declared(columns: &[ColumnOf], is_table: bool, types: &OwnTypes) -
             return refuse(name.at, format!("the column {} is there twice", name.text));
         }
         if PSEUDO.contains(&name.text.as_str()) {
-            return refuse(name.at, format!("{} is a column that each row has already; take another name", name.text));
+            return refuse(name.at, format!("{} is a reserved pseudocolumn name; use another name", name.text));
         }
         let role = match (role, is_table) {
-            (Role::Key, true) => return refuse(name.at, "a table's key is its PRIMARY KEY; write that"),
+            (Role::Key, true) => return refuse(name.at, "a table uses PRIMARY KEY, not KEY"),
             (Role::PrimaryKey, false) => {
-                return refuse(name.at, "a stream's key may repeat; write KEY, not PRIMARY KEY");
+                return refuse(name.at, "a stream's key is not unique; use KEY, not PRIMARY KEY");
             }
             (Role::PrimaryKey, true) => Role::Key,
             (other, _) => other.clone(),
@@ -491,7 +493,7 @@ pub(crate) fn declared(columns: &[ColumnOf], is_table: bool, types: &OwnTypes) -
             _ => None,
         };
         if let Some(wanted) = wanted.filter(|wanted| *wanted != of) {
-            return refuse(name.at, format!("this column is {wanted}, not {of}"));
+            return refuse(name.at, format!("this column must be {wanted}, not {of}"));
         }
         found.push(Declared { name: name.text.clone(), of, role });
     }
@@ -513,7 +515,10 @@ pub(crate) fn create(create: &Create, columns: &[ColumnOf], types: &OwnTypes, de
     let name = &create.name;
     let options = Options::new(name.at, &create.settings)?;
     let Some(topic) = options.text("KAFKA_TOPIC") else {
-        return refuse(name.at, format!("say which topic {} reads: WITH (KAFKA_TOPIC = 'orders', ..)", name.text));
+        return refuse(
+            name.at,
+            format!("specify the topic that {} reads: WITH (KAFKA_TOPIC = 'orders', ..)", name.text),
+        );
     };
     let mut columns = declared(columns, create.is_table, types)?;
     let key_format = match options.format(true)? {
@@ -523,7 +528,7 @@ pub(crate) fn create(create: &Create, columns: &[ColumnOf], types: &OwnTypes, de
     let value_format = match (options.format(false)?, defaults.value) {
         (Some(format), _) => format.served(options.at, defaults.registry.is_some())?,
         (None, Some(format)) => options.delimited(format, "VALUE_DELIMITER")?,
-        (None, None) => return refuse(name.at, "say how the values are written: WITH (VALUE_FORMAT = 'JSON', ..)"),
+        (None, None) => return refuse(name.at, "specify the value format: WITH (VALUE_FORMAT = 'JSON', ..)"),
     };
     if let Some(registry) = defaults.registry_to_ask() {
         for (side, format) in [(Side::Key, key_format), (Side::Value, value_format)] {
@@ -540,7 +545,7 @@ pub(crate) fn create(create: &Create, columns: &[ColumnOf], types: &OwnTypes, de
     let (key, value) = defaults.layouts(&options, topic, key_format, value_format, &columns)?;
     let window = options.window()?;
     if window.is_some() && key.columns.is_empty() {
-        return refuse(name.at, "windows are a part of the key; write a KEY column, too");
+        return refuse(name.at, "a windowed source requires a KEY column: the window is part of the key");
     }
     Ok(Source {
         name: name.text.clone(),

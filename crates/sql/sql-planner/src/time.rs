@@ -202,7 +202,9 @@ impl Pattern {
                 ']' if open.len() > 1 => Part::Optional(open.pop().unwrap_or_default()),
                 'a'..='z' | 'A'..='Z' => {
                     if !"yuMLdDEeaHhKkmsSnzZXxVOG".contains(letter) {
-                        return Err(format!("{letter} means nothing in a pattern of dates; put it into 'quotes'"));
+                        return Err(format!(
+                            "{letter} is not valid in a pattern for dates; put literal text in 'quotes'"
+                        ));
                     }
                     let mut count = 1;
                     while letters.next_if_eq(&letter).is_some() {

@@ -105,7 +105,7 @@ impl Type {
             TypeName::Named(name) => return Type::named(name, own),
             TypeName::Decimal(name, precision, scale) => {
                 if *precision == 0 || *precision > DIGITS_MAX || scale > precision {
-                    let rule = "a DECIMAL has 1 to 38 digits, and no more after the point than in all: DECIMAL(10, 2)";
+                    let rule = "DECIMAL precision must be 1 to 38, and scale must not exceed it: DECIMAL(10, 2)";
                     return refuse(name.at, rule);
                 }
                 Type::Decimal(*precision, *scale)
@@ -130,10 +130,12 @@ impl Type {
             "DATE" => Type::Date,
             "TIME" => Type::Time,
             "TIMESTAMP" => Type::Timestamp,
-            "DECIMAL" => return refuse(name.at, "write how many digits it has: DECIMAL(10, 2)"),
+            "DECIMAL" => return refuse(name.at, "DECIMAL requires a precision, for example DECIMAL(10, 2)"),
             text => match own.get(text) {
                 Some(of) => of.clone(),
-                None => return refuse(name.at, format!("there is no type {text}; CREATE TYPE {text} AS .. makes one")),
+                None => {
+                    return refuse(name.at, format!("there is no type {text}; create it with CREATE TYPE {text} AS .."));
+                }
             },
         })
     }

@@ -69,7 +69,7 @@ impl Copies {
                 self.known.lock().remove(&name);
                 Err(error)
             }
-            Ok(None) | Err(_) => Err(Error::said("the program is stopping")),
+            Ok(None) | Err(_) => Err(Error::said("the process is shutting down")),
         }
     }
 
@@ -102,7 +102,7 @@ async fn keep(
     let follow = async {
         loop {
             let Err(error) = copy.follow(&client).await;
-            tracing::warn!(%error, "the copy of table {} goes on later", table.name);
+            tracing::warn!(%error, "failed to update the local copy of table {}; will retry", table.name);
             tokio::time::sleep(RETRY).await;
         }
     };
@@ -113,6 +113,6 @@ async fn keep(
     }
     drop(copy);
     if let Err(error) = home.forget(&name) {
-        tracing::warn!(%error, "the copy of table {} stays on the disk", table.name);
+        tracing::warn!(%error, "failed to delete the local copy of table {} from disk", table.name);
     }
 }

@@ -139,7 +139,7 @@ async fn keep(
         _ = stopped.wait_for(|stopped| *stopped) => {}
     }
     if let Err(error) = queries.end().await {
-        tracing::info!(%error, "the queries have ended");
+        tracing::info!(%error, "queries stopped with an error");
     }
 }
 
@@ -160,7 +160,7 @@ async fn adjust(shared: &Shared, queries: &mut Queries, running: &mut BTreeMap<S
         if is_steered && queries.has(id) {
             let what = if query.is_paused { Steer::Pause } else { Steer::Resume };
             if let Err(error) = queries.steer(what, Some(id)).await {
-                tracing::warn!(%error, "query {id} is not steered");
+                tracing::warn!(%error, "failed to pause or resume query {id}");
             }
         } else {
             // The new version of a query keeps the offsets and the state of the old one.

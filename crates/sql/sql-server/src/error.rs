@@ -21,7 +21,7 @@ pub enum Error {
     #[error("{0}")]
     Said(String),
     /// The one who asked has gone.
-    #[error("nobody takes the rows any more")]
+    #[error("the client is not reading the rows any more")]
     Gone,
 }
 

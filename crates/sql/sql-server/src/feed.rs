@@ -96,7 +96,8 @@ pub(crate) async fn newest(
     }
     let mut samples = Vec::new();
     while !ends.is_empty() {
-        let polled = timeout(patience, consumer.poll()).await.map_err(|_| Error::said("no answer came"))??;
+        let polled =
+            timeout(patience, consumer.poll()).await.map_err(|_| Error::said("timed out waiting for records"))??;
         for records in polled {
             records.for_each(&mut |record| {
                 samples.push((record.key.map(<[u8]>::to_vec), record.value.map(<[u8]>::to_vec)));
@@ -152,7 +153,9 @@ impl<'a> Feed<'a> {
                 Some(max) => match timeout(max, self.consumer.poll()).await {
                     Ok(polled) => polled?,
                     Err(_) if self.answer.follows => break,
-                    Err(_) => return Err(Error::said(format!("nothing came for {} s", max.as_secs()))),
+                    Err(_) => {
+                        return Err(Error::said(format!("timed out: no records received for {} s", max.as_secs())));
+                    }
                 },
                 None => self.consumer.poll().await?,
             };

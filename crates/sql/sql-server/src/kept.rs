@@ -136,7 +136,7 @@ impl KeptQuery {
     }
 
     pub(crate) fn record(&self) -> Record {
-        let value = serde_json::to_string(self).expect("names and texts have a form in JSON");
+        let value = serde_json::to_string(self).expect("strings serialize to JSON");
         (format!("query/{}", self.id), Some(value))
     }
 }
@@ -190,7 +190,7 @@ impl Kept {
         for (key, value) in records {
             let loaded = match key.len() + value.as_ref().map_or(0, String::len) {
                 bytes if bytes > RECORD_BYTES_MAX => {
-                    Err(format!("it has {bytes} bytes, and the limit is {RECORD_BYTES_MAX}"))
+                    Err(format!("the record is {bytes} bytes; the limit is {RECORD_BYTES_MAX}"))
                 }
                 _ => next.load(key, value.as_deref()),
             };
@@ -240,7 +240,7 @@ impl Kept {
                 };
                 Ok(())
             }
-            _ => Err("its key is unknown".to_owned()),
+            _ => Err("unknown record key".to_owned()),
         }
     }
 

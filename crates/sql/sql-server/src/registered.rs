@@ -106,7 +106,8 @@ impl Registrar<'_> {
             }
             Registrar::Remote(remote) => Ok(remote.register(schema)?),
         };
-        registered.map_err(|why| Error::said(format!("the schema of {} is refused: {why}", schema.subject)))
+        registered
+            .map_err(|why| Error::said(format!("failed to register the schema for subject {}: {why}", schema.subject)))
     }
 
     /// Leaves a subject alone that has a schema, which is then the one to write by.

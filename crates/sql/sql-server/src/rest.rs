@@ -117,7 +117,7 @@ async fn answer(rest: Rc<Rest>, mut request: Request) -> Response {
         ("POST", "/close-query") => rest.close(&asker, &body),
         _ => {
             let calls = "POST /ksql, /query-stream, /query, /close-query and GET /info, /healthcheck";
-            Err(Refusal::new(404, NOT_FOUND, format!("this is no call; there are {calls}")))
+            Err(Refusal::new(404, NOT_FOUND, format!("unknown endpoint; available endpoints are {calls}")))
         }
     };
     answered.unwrap_or_else(Response::from)
@@ -133,12 +133,13 @@ struct Asked {
 impl Asked {
     fn read(body: &[u8]) -> Result<Asked, Refusal> {
         let wrong = |why: &str| Refusal::new(400, BAD_REQUEST, why);
-        let body: Json =
-            serde_json::from_slice(body).map_err(|error| wrong(&format!("the body is no JSON: {error}")))?;
+        let body: Json = serde_json::from_slice(body)
+            .map_err(|error| wrong(&format!("the request body is not valid JSON: {error}")))?;
         let first = |names: &[&str]| names.iter().map(|name| &body[*name]).find(|value| !value.is_null()).cloned();
         let statement = first(&["ksql", "sql"]).and_then(|text| text.as_str().map(str::to_owned));
         Ok(Asked {
-            statement: statement.ok_or_else(|| wrong("the body needs a statement: {\"ksql\": \"SHOW STREAMS;\"}"))?,
+            statement: statement
+                .ok_or_else(|| wrong("the request body must contain a statement: {\"ksql\": \"SHOW STREAMS;\"}"))?,
             settings: first(&["streamsProperties", "properties"]).unwrap_or_default(),
             variables: first(&["sessionVariables"]).unwrap_or_default(),
         })
@@ -224,7 +225,7 @@ impl Rest {
                 let (session, answer) = printed.map_err(|error| refused(&error))?;
                 self.follow(&asker, session, answer, form).await.map_err(|error| refused(&error))
             }
-            _ => Err(refused(&Error::said("only SELECT and PRINT give rows; other statements go to POST /ksql"))),
+            _ => Err(refused(&Error::said("only SELECT and PRINT return rows; send other statements to POST /ksql"))),
         }
     }
 
@@ -260,7 +261,7 @@ impl Rest {
             };
             let is_cut = answer.follows && answer.limit().is_some_and(|limit| rows.count() >= limit);
             if let Err(error) = rows.finish(answered, is_cut).await {
-                tracing::debug!(%error, "the reader of a query has gone");
+                tracing::debug!(%error, "the client of a query disconnected");
             }
             if let Some(id) = id {
                 self.following.borrow_mut().remove(&(principal, id));
@@ -275,10 +276,12 @@ impl Rest {
     /// `POST /close-query`: ends a query that follows its topics.
     fn close(&self, (user, _): &Asker, body: &[u8]) -> Result<Response, Refusal> {
         let id = serde_json::from_slice::<Json>(body).ok().and_then(|body| body["queryId"].as_str().map(str::to_owned));
-        let id = id.ok_or_else(|| Refusal::new(400, BAD_REQUEST, "the body names a query: {\"queryId\": \"..\"}"))?;
+        let id = id.ok_or_else(|| {
+            Refusal::new(400, BAD_REQUEST, "the request body must specify a query: {\"queryId\": \"..\"}")
+        })?;
         match self.following.borrow_mut().remove(&(user.to_string(), id.clone())) {
             Some(_) => Ok(reply(200, &json!({}))),
-            None => Err(Refusal::new(400, BAD_REQUEST, format!("no query {id} is at work"))),
+            None => Err(Refusal::new(400, BAD_REQUEST, format!("query {id} is not running"))),
         }
     }
 }
@@ -291,7 +294,7 @@ async fn run(session: &mut Session, statement: &str) -> Result<Option<Json>, Err
     match session.execute(statement).await? {
         Outcome::Insert(record) => session.insert(record).await.map(|()| None),
         Outcome::Answer(_) | Outcome::Row { .. } | Outcome::Print { .. } => {
-            Err(Error::said("rows are asked for with POST /query-stream"))
+            Err(Error::said("use POST /query-stream for statements that return rows"))
         }
         other => entities::shown(session, other, statement).await.map(Some),
     }

@@ -116,7 +116,7 @@ impl Queries {
 
     /// For an engine, which begins queries again for as long as they are wanted.
     pub(crate) fn of_engine(spawner: Spawner, options: Options) -> Queries {
-        let report = |id: &str, error: &Error| tracing::warn!(%error, "query {id} goes on later");
+        let report = |id: &str, error: &Error| tracing::warn!(%error, "query {id} failed; will retry");
         let (running, refused) = (BTreeMap::new(), BTreeMap::new());
         Queries { running, refused, options, report: Arc::new(report), retries: true, spawner, _threads: None }
     }
@@ -266,7 +266,7 @@ impl Queries {
         let has_failed = |running: &&Running| matches!(*running.state.borrow(), State::Failed(_));
         match self.running.values().filter(has_failed).count() {
             0 => Ok(()),
-            failed => Err(Error::said(format!("queries that could not go on: {failed}"))),
+            failed => Err(Error::said(format!("failed queries: {failed}"))),
         }
     }
 }
@@ -380,7 +380,7 @@ impl Work {
 async fn forget(client: Client, application: &str, options: &Options) {
     // Other processes may still be at work; the last one deletes.
     if let Err(error) = Admin::new(client).reset_streams_application(application).await {
-        tracing::debug!(%error, "the topics of {application} stay for now");
+        tracing::debug!(%error, "the topics of {application} were not deleted yet");
     }
     if let Some(Err(error)) = options.home.as_ref().map(|home| home.forget(application)) {
         tracing::warn!(%error, "the state of {application} stays on the disk");

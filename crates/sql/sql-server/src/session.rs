@@ -146,7 +146,7 @@ impl Session {
     /// When it is refused, or this is no session of an engine.
     pub async fn change(&self, statement: &str) -> Result<Changed, Error> {
         let stopping = || Error::said("the engine is stopping");
-        let engine = self.engine.as_ref().ok_or_else(|| Error::said("only an engine keeps statements"))?;
+        let engine = self.engine.as_ref().ok_or_else(|| Error::said("only a SQL engine can persist statements"))?;
         let (reply, answer) = oneshot::channel();
         let (session, permissions) = (self.catalog.clone(), self.permissions.clone());
         let ask = Ask { statement: statement.to_owned(), session, permissions, reply };
@@ -224,7 +224,7 @@ impl Session {
         let query = format!("SELECT ROWTIME, ROWPARTITION, ROWOFFSET, * FROM `{topic}` EMIT CHANGES{limit}");
         match session.catalog.execute(&query)? {
             Outcome::Answer(answer) => Ok((session, answer)),
-            _ => Err(Error::said("a SELECT gives rows")),
+            _ => Err(Error::said("internal error: SELECT did not return a result set")),
         }
     }
 
@@ -271,7 +271,7 @@ impl Sink for Collected {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         if self.0.len() == INNER_ROWS_MAX {
             return Err(Error::said(format!(
-                "a query in place of a list gives more than {INNER_ROWS_MAX} rows; write JOIN (SELECT ..) q ON .."
+                "a query used as a list returned more than {INNER_ROWS_MAX} rows; use JOIN (SELECT ..) q ON .."
             )));
         }
         self.0.push(row.to_vec());
@@ -311,7 +311,7 @@ pub(crate) async fn guess(
     }
     let samples = feed::newest(client, &topic, GUESSING_MAX).await?;
     if samples.is_empty() {
-        return Err(Error::said(format!("{} has no records, so nothing is known of its columns", topic.name)));
+        return Err(Error::said(format!("cannot infer columns: {} has no records", topic.name)));
     }
     let samples: Vec<sql_planner::Sample<'_>> =
         samples.iter().map(|(key, value)| (key.as_deref(), value.as_deref())).collect();
@@ -322,7 +322,7 @@ pub(crate) async fn guess(
 /// Answers a query from the rows of a copy.
 fn look_up(answer: &Arc<Answer>, needed: &Needed, copy: &TableCopy, rows: &mut impl Sink) -> Result<(), Error> {
     let mut local = Local::new(answer).map_err(Error::said)?;
-    let topic = local.topic(&needed.source.topic).expect("the answer reads it");
+    let topic = local.topic(&needed.source.topic).expect("the query reads this topic");
     let (mut found, headers) = (Vec::new(), Headers::default());
     let mut take = |row: &Copied| {
         let event = Event {

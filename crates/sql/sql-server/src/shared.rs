@@ -65,7 +65,7 @@ impl Shared {
     pub(crate) async fn kept(&self) -> Arc<Kept> {
         let mut kept = self.kept.subscribe();
         let read = kept.wait_for(Option::is_some).await.map(|kept| kept.clone());
-        read.ok().flatten().expect("the sender is here, and what was waited for is there")
+        read.ok().flatten().expect("the sender is alive and the awaited value is set")
     }
 
     /// The running queries, each with how it is in this process.

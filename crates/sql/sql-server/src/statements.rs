@@ -72,7 +72,7 @@ impl Statements {
     }
 
     async fn wait_for(&self, end: i64) -> Result<(), Failed> {
-        let late = || Failed::Refused(Error::said(format!("{TOPIC} cannot be read: see the log, and try again")));
+        let late = || Failed::Refused(Error::said(format!("{TOPIC} cannot be read: check the log and try again")));
         self.log.wait_for(end, PATIENCE).await.then_some(()).ok_or_else(late)
     }
 
@@ -84,7 +84,7 @@ impl Statements {
             match self.attempt(ask, &mut unsure).await {
                 Ok(changed) => return Ok(changed),
                 Err(Failed::Interrupted(error)) if Instant::now() < deadline => {
-                    tracing::debug!(%error, "a statement is decided again");
+                    tracing::debug!(%error, "statement interrupted; retrying");
                     self.producer.replace(None);
                     tokio::time::sleep(PAUSE).await;
                 }

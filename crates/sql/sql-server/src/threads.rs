@@ -41,7 +41,7 @@ impl Spawner {
     pub(crate) fn try_spawn<F: Future<Output = ()> + 'static>(&self, job: impl FnOnce(Client) -> F + Send + 'static) {
         let (jobs, job) = self.queue(job);
         if jobs.try_send(job).is_err() {
-            tracing::error!("the threads of queries have no room for their first work");
+            tracing::error!("failed to submit an initial job: the query thread's queue is full");
         }
     }
 
@@ -50,7 +50,7 @@ impl Spawner {
         job: impl FnOnce(Client) -> F + Send + 'static,
     ) -> (&mpsc::Sender<Job>, Job) {
         let least = self.0.iter().min_by_key(|queue| queue.count.load(Ordering::Relaxed));
-        let Queue { jobs, count } = least.expect("there is a thread");
+        let Queue { jobs, count } = least.expect("there is at least one thread");
         count.fetch_add(1, Ordering::Relaxed);
         let done = Done(Arc::clone(count));
         let job = move |client: Client| -> Pin<Box<dyn Future<Output = ()>>> {
@@ -109,7 +109,7 @@ impl Drop for Threads {
         self.stop.send_replace(true);
         for thread in self.threads.drain(..) {
             if thread.join().is_err() {
-                tracing::error!("a thread of queries had panicked");
+                tracing::error!("a query thread panicked");
             }
         }
     }
@@ -142,7 +142,7 @@ async fn run(cluster: Cluster, mut jobs: mpsc::Receiver<Job>, mut stop: watch::R
         }
     };
     if tokio::time::timeout(ENDING_MAX, rest).await.is_err() {
-        tracing::warn!("queries were left where they are: others go on from their last commit");
+        tracing::warn!("timed out stopping queries; other instances resume from the last commit");
     }
 }
 

@@ -25,7 +25,7 @@ impl Topics<'_> {
         }
         let metadata = self.client.refresh_topics(&[name]).await?;
         if !is_owned && !metadata.topics.contains_key(name) {
-            return Err(Error::said(format!("there is no topic {name}; write PARTITIONS = 1, too, to have it made")));
+            return Err(Error::said(format!("there is no topic {name}; add PARTITIONS = 1 to create it")));
         }
         if is_owned {
             self.authorize_schemas(source)?;

@@ -46,7 +46,7 @@ impl Deletions {
                 return;
             }
             if let Err(error) = deletion.remove(dir.disk().as_ref()) {
-                tracing::error!(%error, "deleted files cannot be removed");
+                tracing::error!(%error, "failed to remove files marked for deletion");
             }
         }
     }

@@ -131,7 +131,7 @@ impl LogDirHandle {
         if self.room.is_full() {
             tracing::error!(%dir, usable_bytes, "the disk is nearly full: producers are refused until there is room");
         } else {
-            tracing::info!(%dir, usable_bytes, "the disk has room again: producers are served");
+            tracing::info!(%dir, usable_bytes, "the disk has room again: accepting produce requests");
         }
     }
 

@@ -79,7 +79,7 @@ impl RecoveryProgress {
         let took_ms = self.clock.monotonic().since(self.began).as_millis();
         let (walked_bytes, cut_bytes) =
             (self.walked_bytes.load(Ordering::Relaxed), self.cut_bytes.load(Ordering::Relaxed));
-        tracing::info!(logs, walked_bytes, cut_bytes, took_ms, "recovered the logs that were not closed");
+        tracing::info!(logs, walked_bytes, cut_bytes, took_ms, "recovered logs after an unclean shutdown");
     }
 
     fn say_if_due(&self) {

@@ -32,7 +32,7 @@ impl OffsetCheckpoint {
         let mut offsets = BTreeMap::new();
         for [topic, partition, offset] in read::<3>(disk, path)? {
             let (Ok(partition), Ok(offset)) = (partition.parse(), offset.parse()) else {
-                let what = "a partition or offset is no number".into();
+                let what = "a partition or offset is not a number".into();
                 return Err(LogError::Malformed { path: path.to_owned(), what });
             };
             offsets.insert(TopicPartition::new(topic.as_str(), partition), Offset(offset));
@@ -84,19 +84,22 @@ pub(crate) fn read<const WORDS: usize>(disk: &dyn Disk, path: &Path) -> Result<V
     if bytes.is_empty() {
         return Ok(Vec::new());
     }
-    let text = String::from_utf8(bytes).map_err(|_| wrong("it is not text"))?;
+    let text = String::from_utf8(bytes).map_err(|_| wrong("the file is not valid UTF-8"))?;
     let mut lines = text.lines();
     if lines.next() != Some("0") {
-        return Err(wrong("its version is not 0"));
+        return Err(wrong("unsupported version (expected 0)"));
     }
-    let count: usize = lines.next().and_then(|line| line.parse().ok()).ok_or_else(|| wrong("it has no count"))?;
+    let count: usize = lines
+        .next()
+        .and_then(|line| line.parse().ok())
+        .ok_or_else(|| wrong("the entry count is missing or invalid"))?;
     let mut rows = Vec::new();
     for line in lines {
         let words: Vec<String> = line.split_whitespace().map(str::to_owned).collect();
-        rows.push(words.try_into().map_err(|_| wrong("a line has the wrong number of words"))?);
+        rows.push(words.try_into().map_err(|_| wrong("a line has the wrong number of fields"))?);
     }
     if rows.len() != count {
-        return Err(wrong("it does not hold as many lines as it says"));
+        return Err(wrong("the number of entries does not match the declared count"));
     }
     Ok(rows)
 }

@@ -110,7 +110,7 @@ fn sync_each<'a>(disk: &dyn Disk, root: &Path, tickets: impl Iterator<Item = &'a
             if let Some(file) = write.file(disk, root, ticket.key.as_ref())? {
                 if ticket.gives_way {
                     write_back_growing(file.as_ref(), write.from, write.to)
-                        .map_err(DiskError::on("write a file back in", root))?;
+                        .map_err(DiskError::on("write back a file in", root))?;
                 }
                 file.sync_data().map_err(DiskError::on("sync a file in", root))?;
             }
@@ -191,7 +191,9 @@ pub fn flush_names(disk: &dyn Disk, root: &Path, tickets: &[FlushTicket]) -> Res
 /// nothing in it matters any more, and the log dir is none the worse.
 fn sync_folder(disk: &dyn Disk, dir: &Path) -> Result<(), DiskError> {
     match disk.sync_dir(dir) {
-        Err(error) if error.kind() != std::io::ErrorKind::NotFound => Err(DiskError::on("sync the folder", dir)(error)),
+        Err(error) if error.kind() != std::io::ErrorKind::NotFound => {
+            Err(DiskError::on("sync the directory", dir)(error))
+        }
         _ => Ok(()),
     }
 }

@@ -50,14 +50,14 @@ impl MetaProperties {
         match value("version").as_deref() {
             Some("1") => {}
             Some(other) => return Err(format!("version {other} is not supported, only 1 (KRaft) is")),
-            None => return Err("it has no version".into()),
+            None => return Err("version is missing".into()),
         }
-        let node_id = value("node.id").and_then(|id| id.parse().ok()).ok_or("it has no node.id")?;
+        let node_id = value("node.id").and_then(|id| id.parse().ok()).ok_or("node.id is missing or invalid")?;
         let directory_id = match value("directory.id") {
             None => None,
             Some(id) => Some(id.parse().map_err(|error| format!("directory.id: {error}"))?),
         };
-        Ok(MetaProperties { cluster_id: value("cluster.id").ok_or("it has no cluster.id")?, node_id, directory_id })
+        Ok(MetaProperties { cluster_id: value("cluster.id").ok_or("cluster.id is missing")?, node_id, directory_id })
     }
 
     /// Reads the file of a log dir; `None` when the dir is not formatted.

@@ -259,7 +259,7 @@ pub trait Disk: Send + Sync + Debug {
 
 /// The reader of a file that was just opened.
 fn first_reader(file: Arc<dyn DiskFile>) -> SegmentReader {
-    OpenFile::new(file).read().expect("nobody else has the file yet")
+    OpenFile::new(file).read().expect("a newly opened file is not shared yet")
 }
 
 /// Buffers of one write: a header and a payload, and some more. Further ones go with the next write.

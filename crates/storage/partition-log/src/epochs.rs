@@ -37,7 +37,7 @@ impl LeaderEpochs {
         for [epoch, start] in checkpoint::read::<2>(disk, &path)? {
             let entry = (epoch.parse(), start.parse());
             let (Ok(epoch), Ok(start)) = entry else {
-                return Err(LogError::Malformed { path, what: "an epoch or offset is no number".into() });
+                return Err(LogError::Malformed { path, what: "an epoch or offset is not a number".into() });
             };
             epochs.assign(LeaderEpoch(epoch), Offset(start));
         }

@@ -35,7 +35,7 @@ pub enum LogError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// Bytes below the recovery point are damaged: they were synced once, so they are not thrown away (R26).
-    #[error("{path} is damaged at byte {position}, below what was synced: {what}", path = path.display())]
+    #[error("{path} is corrupt at byte {position}, in data that was already synced: {what}", path = path.display())]
     Corrupt {
         /// The file.
         path: PathBuf,
@@ -94,7 +94,7 @@ pub enum AppendError {
     #[error(transparent)]
     Producer(#[from] crate::ProducerRefusal),
     /// Batches that the answer depends on cannot be read back.
-    #[error("the log of the producer's earlier batches is damaged: {0}")]
+    #[error("the producer's earlier batches in the log are corrupt: {0}")]
     Damaged(record::BatchError),
     /// A replicated batch does not follow the log's end.
     #[error("a batch at offset {got} cannot follow the log's end at {expected}")]
@@ -121,7 +121,7 @@ pub enum AppendError {
 #[derive(Clone, Debug, thiserror::Error)]
 pub enum ReadError {
     /// The offset is below the log's start or above its end.
-    #[error("offset {offset} is not within {start} and {end}")]
+    #[error("offset {offset} is out of range ({start} to {end})")]
     OutOfRange {
         /// The offset that was asked for.
         offset: Offset,
@@ -134,6 +134,6 @@ pub enum ReadError {
     #[error(transparent)]
     Disk(#[from] DiskError),
     /// The bytes at the offset are no batch.
-    #[error("the log is damaged: {0}")]
+    #[error("the log is corrupt: {0}")]
     Corrupt(#[from] record::BatchError),
 }

@@ -147,7 +147,7 @@ fn ascending<E: IndexEntry>(entries: impl Iterator<Item = E>) -> Vec<E> {
 }
 
 fn shorter() -> std::io::Error {
-    std::io::Error::new(std::io::ErrorKind::UnexpectedEof, "the index is shorter than it was")
+    std::io::Error::new(std::io::ErrorKind::UnexpectedEof, "the index file is shorter than expected")
 }
 
 /// One sparse index: what is on disk and what still gathers.

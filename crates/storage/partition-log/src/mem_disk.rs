@@ -344,7 +344,7 @@ impl Disk for FaultyMemDisk {
         let mut shared = hold(&self.shared);
         let number = match shared.names.get(path) {
             Some(Node::File(number)) => number,
-            Some(Node::Dir(_)) => return Err(io::Error::other(format!("{} is a folder", path.display()))),
+            Some(Node::Dir(_)) => return Err(io::Error::other(format!("{} is a directory", path.display()))),
             None if matches!(mode, OpenMode::Read | OpenMode::Existing) => return Err(missing(path)),
             None => {
                 shared.names.has_folder_of(path)?;
@@ -382,7 +382,7 @@ impl Disk for FaultyMemDisk {
         let shared = hold(&self.shared);
         match shared.names.get(path) {
             Some(Node::File(number)) => Ok(shared.files[number].modified),
-            Some(Node::Dir(_)) => Err(io::Error::other(format!("{} is a folder", path.display()))),
+            Some(Node::Dir(_)) => Err(io::Error::other(format!("{} is a directory", path.display()))),
             None => Err(missing(path)),
         }
     }

@@ -103,7 +103,7 @@ pub enum ProducerRefusal {
         got: ProducerEpoch,
     },
     /// Batches are missing before this one, or it is an old one that is no longer remembered.
-    #[error("sequence {got} of producer {id} does not follow {last}")]
+    #[error("out-of-order sequence {got} from producer {id}; the last sequence was {last}")]
     OutOfOrder {
         /// The producer.
         id: ProducerId,
@@ -113,13 +113,13 @@ pub enum ProducerRefusal {
         got: i32,
     },
     /// A transactional batch, and no transaction that its coordinator knows to write here.
-    #[error("producer {id} has no transaction open that writes to this partition")]
+    #[error("producer {id} has no open transaction that includes this partition")]
     NoTransaction {
         /// The producer.
         id: ProducerId,
     },
     /// A batch beside the open transaction of its producer.
-    #[error("producer {id} has a transaction open, and its batch does not belong to one")]
+    #[error("producer {id} sent a non-transactional batch during an open transaction")]
     NotTransactional {
         /// The producer.
         id: ProducerId,

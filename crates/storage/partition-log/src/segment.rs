@@ -161,7 +161,7 @@ impl Segment {
     fn descriptor(&mut self, disk: &dyn Disk, folder: &Folder) -> Result<Arc<dyn DiskFile>, DiskError> {
         match self.file.as_ref().and_then(|file| file.get()) {
             Some(file) => Ok(file),
-            None => Ok(self.open(disk, folder)?.get().expect("only this log has the file yet")),
+            None => Ok(self.open(disk, folder)?.get().expect("a newly opened file is not shared yet")),
         }
     }
 
@@ -325,7 +325,7 @@ impl Segment {
     }
 
     fn relative(&self, offset: Offset) -> i32 {
-        i32::try_from(offset.0 - self.base.0).expect("a segment rolls before its offsets pass 32 bits")
+        i32::try_from(offset.0 - self.base.0).expect("a segment rolls before its relative offsets exceed 32 bits")
     }
 
     /// Whether `offset` can still be written relative to the base.

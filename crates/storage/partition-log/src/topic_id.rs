@@ -41,7 +41,7 @@ fn id_of(text: &str) -> Option<Uuid> {
 pub fn topic_id(disk: &dyn Disk, folder: &Path) -> Result<Option<Uuid>, LogError> {
     let file = folder.join(FILE);
     let Some(bytes) = disk.read(&file).map_err(DiskError::on("read", &file))? else { return Ok(None) };
-    let malformed = LogError::Malformed { path: file, what: "it has no topic_id".into() };
+    let malformed = LogError::Malformed { path: file, what: "topic_id is missing".into() };
     id_of(&String::from_utf8_lossy(&bytes)).map(Some).ok_or(malformed)
 }
 
@@ -59,12 +59,13 @@ pub fn owner(disk: &dyn Disk, folder: &Path, id: Uuid) -> Result<Owner, LogError
     let what = match found {
         Some(found) if !is_damaged(&bytes, id) => return Ok(Owner::Other(found)),
         Some(found) => format!(
-            "it says topic id {found}, which is {id} with a flipped bit: ids are random, so no two are so alike"
+            "it contains topic id {found}, which is {id} with a flipped bit (random ids are never this similar)"
         ),
-        None => "it has no topic_id".to_owned(),
+        None => "topic_id is missing".to_owned(),
     };
     let what = format!(
-        "{what}. The records beside it are untouched. If the folder is of the topic with id {id}, let the file say `topic_id: {id}`, and start the node again"
+        "{what}. The records in this directory are untouched. If it belongs to the topic with id {id}, set `topic_id: \
+         {id}` in the file and restart the node"
     );
     Err(LogError::Malformed { path: file, what })
 }

@@ -23,7 +23,7 @@ impl Blueprint {
     /// As the header has it.
     #[must_use]
     pub fn to_json(&self) -> String {
-        serde_json::to_string(self).expect("numbers and text are JSON")
+        serde_json::to_string(self).expect("numbers and strings serialize to JSON")
     }
 
     /// From a header; `None` for what is none.

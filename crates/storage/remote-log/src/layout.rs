@@ -30,10 +30,10 @@ pub enum BadObject {
     #[error("the manifest is malformed: {0}")]
     Manifest(String),
     /// A chunk cannot be unpacked.
-    #[error("a chunk is damaged: {0}")]
+    #[error("a chunk is corrupt: {0}")]
     Chunk(String),
     /// The copy was encrypted with a key pair that this node lacks.
-    #[error("the copy is encrypted with key {0}, which this node does not have")]
+    #[error("the remote segment is encrypted with key {0}, which this node does not have")]
     Encrypted(String),
 }
 

@@ -85,7 +85,7 @@ pub enum BadRecord {
         version: u32,
     },
     /// Its state has a number that Kafka does not know.
-    #[error("{0} is no state of a copied segment, nor of a deleted partition")]
+    #[error("{0} is not a valid remote segment or partition deletion state")]
     State(i8),
 }
 
@@ -152,7 +152,7 @@ pub fn encode(place: &Place, event: &Event) -> Vec<u8> {
             record.encode(&mut writer, 0)
         }
     };
-    written.expect("names and notes were checked when they came in");
+    written.expect("names and custom metadata were validated on input");
     writer.buf
 }
 

@@ -38,7 +38,7 @@ fn folder(path: &Path) -> Result<Arc<dyn ObjectStore>, ConfigError> {
 
 fn s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     let Backend::S3 { bucket, region, endpoint, path_style, key, token } = backend else {
-        unreachable!("only asked for S3");
+        unreachable!("called only for the S3 backend");
     };
     // The environment, a file of a web identity, the container or the machine: the usual places.
     let mut builder = AmazonS3Builder::from_env()
@@ -69,7 +69,7 @@ fn s3(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, Con
 
 fn azure(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     let Backend::Azure { container, account, key, sas, endpoint } = backend else {
-        unreachable!("only asked for Azure");
+        unreachable!("called only for the Azure backend");
     };
     let mut builder = MicrosoftAzureBuilder::from_env()
         .with_container_name(container)
@@ -92,7 +92,7 @@ fn azure(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, 
 
 fn google(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>, ConfigError> {
     let Backend::Google { bucket, credentials, endpoint } = backend else {
-        unreachable!("only asked for Google");
+        unreachable!("called only for the Google backend");
     };
     let mut builder = match credentials {
         // The environment, the file of Google's own tools, or the machine.
@@ -114,7 +114,7 @@ fn google(backend: &Backend, retry: RetryConfig) -> Result<Arc<dyn ObjectStore>,
 /// The key of a service account, or a token with nothing beside it.
 fn with_json(text: &str) -> Result<GoogleCloudStorageBuilder, ConfigError> {
     let json: serde_json::Value =
-        serde_json::from_str(text).map_err(|error| format!("the credentials for Google are no JSON: {error}"))?;
+        serde_json::from_str(text).map_err(|error| format!("the Google credentials are not valid JSON: {error}"))?;
     let builder = GoogleCloudStorageBuilder::new();
     Ok(match json.get("access_token").and_then(serde_json::Value::as_str) {
         Some(token) => builder.with_bearer_token(token),

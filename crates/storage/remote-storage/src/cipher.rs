@@ -63,10 +63,12 @@ impl Keys {
         for files in &settings.pairs {
             let (public, private) = (&files.public, &files.private);
             let pair = Pair {
-                public: PublicKey::from_public_key_pem(&read(public)?)
-                    .map_err(|error| format!("{} is no RSA public key in PEM (X.509): {error}", public.display()))?,
-                private: PrivateKey::from_pkcs8_pem(&read(private)?)
-                    .map_err(|error| format!("{} is no RSA private key in PEM (PKCS#8): {error}", private.display()))?,
+                public: PublicKey::from_public_key_pem(&read(public)?).map_err(|error| {
+                    format!("{} is not a PEM-encoded RSA public key (X.509): {error}", public.display())
+                })?,
+                private: PrivateKey::from_pkcs8_pem(&read(private)?).map_err(|error| {
+                    format!("{} is not a PEM-encoded RSA private key (PKCS#8): {error}", private.display())
+                })?,
             };
             pairs.insert(files.id.clone(), pair);
         }
@@ -84,11 +86,11 @@ impl Keys {
         };
         let (mut key, mut aad) = ([0; 32], vec![0; AAD_BYTES]);
         let filled = self.random.fill(&mut key).and_then(|()| self.random.fill(&mut aad));
-        filled.map_err(|_| "the system has no random numbers".to_owned())?;
+        filled.map_err(|_| "the system random number generator failed".to_owned())?;
         let wrapped = pair.public.oaep_encrypt::<Sha3_512>(&key).map_err(|error| error.to_string())?;
         let data_key = format!("{id}:{}", STANDARD.encode(wrapped));
         let encryption = Encryption { data_key, aad: STANDARD.encode(&aad) };
-        Ok(Some((encryption, Cipher::new(&key, aad).ok_or("the key has a wrong length")?)))
+        Ok(Some((encryption, Cipher::new(&key, aad).ok_or("invalid key length")?)))
     }
 
     /// The key of a segment, from its manifest.
@@ -102,13 +104,13 @@ impl Keys {
 
     fn unwrap(&self, encryption: &Encryption) -> Result<Cipher, BadObject> {
         let wrong = |what: &dyn std::fmt::Display| BadObject::Manifest(format!("its key: {what}"));
-        let (id, wrapped) = encryption.data_key.split_once(':').ok_or_else(|| wrong(&"it names no key pair"))?;
+        let (id, wrapped) = encryption.data_key.split_once(':').ok_or_else(|| wrong(&"the key pair id is missing"))?;
         let pair = self.pairs.get(id).ok_or_else(|| BadObject::Encrypted(id.to_owned()))?;
         let wrapped = STANDARD.decode(wrapped).map_err(|error| wrong(&error))?;
         let aad = STANDARD.decode(&encryption.aad).map_err(|error| wrong(&error))?;
         let key = pair.private.oaep_decrypt::<Sha3_512>(&wrapped);
-        let key = key.map_err(|_| wrong(&format!("the key pair {id} of this node does not open it")))?;
-        Cipher::new(&key, aad).ok_or_else(|| wrong(&format!("it has {} bytes, and not 32", key.len())))
+        let key = key.map_err(|_| wrong(&format!("cannot be decrypted with this node's key pair {id}")))?;
+        Cipher::new(&key, aad).ok_or_else(|| wrong(&format!("length is {} bytes, expected 32", key.len())))
     }
 }
 
@@ -127,7 +129,7 @@ impl Cipher {
             return Ok(Vec::new());
         }
         let mut nonce = [0; NONCE_LEN];
-        self.random.fill(&mut nonce).map_err(|_| "the system has no random numbers".to_owned())?;
+        self.random.fill(&mut nonce).map_err(|_| "the system random number generator failed".to_owned())?;
         let mut sealed = Vec::with_capacity(plain.len() + ADDED_BYTES as usize);
         sealed.extend_from_slice(&nonce);
         sealed.extend_from_slice(plain);

@@ -57,7 +57,7 @@ enum Fate {
 
 impl Fate {
     fn error() -> Error {
-        Error::Generic { store: "memory", source: "it failed, as it was told to".into() }
+        Error::Generic { store: "memory", source: "injected failure".into() }
     }
 
     /// The answer to a request that was carried out.
@@ -122,7 +122,7 @@ impl FaultyMemStore {
 
 impl fmt::Display for FaultyMemStore {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str("a store in memory that may fail")
+        f.write_str("in-memory store with fault injection")
     }
 }
 

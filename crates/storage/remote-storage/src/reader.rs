@@ -137,7 +137,7 @@ impl Reader {
         let Some(range) = manifest.index(kind) else { return Ok(Bytes::new()) };
         let len = range.end - range.start;
         if len > INDEX_BYTES_MAX {
-            return Err(copied.damaged(format!("an index of {len} bytes cannot be")));
+            return Err(copied.damaged(format!("invalid index size: {len} bytes")));
         }
         let cell =
             self.pieces.slot(&(copied.segment.id, Piece::Index(kind)), usize::try_from(len).unwrap_or(usize::MAX));
@@ -268,7 +268,7 @@ impl Reader {
         let mut records = Records::default();
         match self.append(copied, &manifest, position, len, &mut records).await {
             Err(fault) if records.len() < first.size => return Err(fault),
-            Err(fault) => tracing::debug!(%fault, "a read ends early: the next one tries that chunk again"),
+            Err(fault) => tracing::debug!(%fault, "remote read ended early; the next read retries the chunk"),
             Ok(()) => {}
         }
         let last = (position + records.len() as u64).saturating_sub(1);

@@ -146,7 +146,7 @@ impl StoreSettings {
     pub fn read(value: &dyn Fn(&str) -> Option<String>) -> Result<StoreSettings, ConfigError> {
         let value = |name: &str| value(name).map(|text| text.trim().to_owned()).filter(|text| !text.is_empty());
         if value("structure.provider.class").is_some() {
-            return Err("structure.provider.class cannot be honoured: this version has no Iceberg mode".into());
+            return Err("structure.provider.class is not supported: this version has no Iceberg mode".into());
         }
         let backend = backend(&value)?;
         let part_config = match &backend {
@@ -188,12 +188,13 @@ fn is_true(value: &Value<'_>, name: &str) -> Result<bool, ConfigError> {
     match value(name).map(|text| text.to_ascii_lowercase()).as_deref() {
         None | Some("false") => Ok(false),
         Some("true") => Ok(true),
-        Some(other) => Err(format!("{name}={other} is neither true nor false").into()),
+        Some(other) => Err(format!("{name}={other} is invalid; expected true or false").into()),
     }
 }
 
 fn backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
-    let needed = |name: &str| value(name).ok_or_else(|| format!("{name} is missing: without it there is no store"));
+    let needed =
+        |name: &str| value(name).ok_or_else(|| format!("{name} is required: there is no remote store without it"));
     let class = needed("storage.backend.class")?;
     match class.rsplit('.').next().unwrap_or_default() {
         "FileSystemStorage" => Ok(Backend::Folder(needed("storage.root")?.into())),
@@ -219,7 +220,7 @@ fn backend(value: &Value<'_>) -> Result<Backend, ConfigError> {
                 (Some(json), None, false) => GoogleCredentials::Json(Secret(json)),
                 (None, Some(path), false) => GoogleCredentials::File(path.into()),
                 (None, None, _) => GoogleCredentials::Usual,
-                _ => return Err("of storage.gcs.credentials.json, .path and .default only one can hold".into()),
+                _ => return Err("only one of storage.gcs.credentials.json, .path and .default can be set".into()),
             };
             let bucket = needed("storage.gcs.bucket.name")?;
             Ok(Backend::Google { bucket, credentials, endpoint: value("storage.gcs.endpoint.url") })
@@ -237,7 +238,7 @@ fn azure(value: &Value<'_>) -> Result<Backend, ConfigError> {
         .map(|name| value(&format!("storage.azure.{name}")));
     if let Some(connection) = value("storage.azure.connection.string") {
         if account.is_some() || key.is_some() || endpoint.is_some() {
-            let why = "it says the account, its key and the address itself";
+            let why = "it already specifies the account, key and endpoint";
             return Err(format!("storage.azure.connection.string stands alone: {why}").into());
         }
         let part = |name: &str| {
@@ -257,7 +258,7 @@ fn encryption(value: &Value<'_>) -> Result<Option<EncryptionSettings>, ConfigErr
     let ids: Vec<&str> = ids.split(',').map(str::trim).filter(|id| !id.is_empty()).collect();
     let file = |id: &str, which: &str| {
         let name = format!("encryption.key.pairs.{id}.{which}.key.file");
-        value(&name).map(PathBuf::from).ok_or_else(|| format!("{name} is missing: it says where the key is"))
+        value(&name).map(PathBuf::from).ok_or_else(|| format!("{name} is missing: set it to the path of the key file"))
     };
     let pairs = ids
         .iter()

@@ -27,7 +27,7 @@ pub enum Fault {
     #[error("{0} is not in the store")]
     Gone(String),
     /// The store does not answer, or refuses.
-    #[error("the store failed: {0}")]
+    #[error("remote storage request failed: {0}")]
     Unavailable(String),
     /// The object is not what it should be.
     #[error("{key}: {source}")]
@@ -188,7 +188,7 @@ impl Store {
     /// Parts of an upload that failed cost money until they are removed.
     fn give_up(&self, aborted: object_store::Result<()>, fault: Fault) -> Fault {
         if let Err(error) = aborted {
-            tracing::warn!(%error, "parts of a failed upload stay in the store: a rule of the bucket can remove them");
+            tracing::warn!(%error, "failed to abort an upload; its parts remain in the store (a bucket lifecycle rule can remove them)");
         }
         fault
     }
@@ -240,7 +240,7 @@ impl Store {
             let found = self.objects.get_opts(&path(&key)?, options).await?;
             // Before there is a buffer: a damaged manifest may name any length.
             if found.range != range {
-                let source = BadObject::Chunk(format!("it has the bytes {:?} of {range:?}", found.range));
+                let source = BadObject::Chunk(format!("received byte range {:?}, requested {range:?}", found.range));
                 return Err(Fault::Damaged { key: key.clone(), source });
             }
             fill(Arc::clone(&self.buffers), found).await
@@ -290,7 +290,7 @@ impl Store {
         for entry in entries.flatten().filter(|entry| is_staged(&entry.file_name())) {
             match std::fs::remove_file(entry.path()) {
                 Err(error) if error.kind() != io::ErrorKind::NotFound => {
-                    return Err(Fault::Unavailable(format!("{} cannot be removed: {error}", entry.path().display())));
+                    return Err(Fault::Unavailable(format!("failed to remove {}: {error}", entry.path().display())));
                 }
                 _ => {}
             }
@@ -324,11 +324,11 @@ async fn fill(buffers: Arc<Buffers>, found: GetResult) -> Result<Bytes, Fault> {
             let (mut buffer, mut filled) = (buffers.take(len), 0);
             while let Some(piece) = pieces.try_next().await? {
                 let room = buffer.get_mut(filled..filled + piece.len());
-                room.ok_or_else(|| failed(&"more bytes came than were asked for"))?.copy_from_slice(&piece);
+                room.ok_or_else(|| failed(&"received more bytes than requested"))?.copy_from_slice(&piece);
                 filled += piece.len();
             }
             if filled < buffer.len() {
-                return Err(failed(&format!("{filled} bytes came of {}", buffer.len())));
+                return Err(failed(&format!("received only {filled} of {} bytes", buffer.len())));
             }
             Ok(buffers.share(buffer))
         }
@@ -344,19 +344,19 @@ async fn rest(bytes: u64, bytes_per_second: u64) {
 }
 
 async fn in_time<T>(read: impl Future<Output = Result<T, Fault>>) -> Result<T, Fault> {
-    let late = |_| Fault::Unavailable(format!("it did not answer in {} s", READ_TIMEOUT.as_secs()));
+    let late = |_| Fault::Unavailable(format!("timed out after {} s", READ_TIMEOUT.as_secs()));
     tokio::time::timeout(READ_TIMEOUT, read).await.map_err(late)?
 }
 
 fn path(key: &str) -> Result<Path, Fault> {
-    Path::parse(key).map_err(|error| Fault::Unavailable(format!("{key} is no name for an object: {error}")))
+    Path::parse(key).map_err(|error| Fault::Unavailable(format!("{key} is not a valid object key: {error}")))
 }
 
 fn read_exactly(file: &dyn Source, position: u64, len: usize) -> Result<Vec<u8>, Fault> {
     let mut bytes = vec![0; len];
     let read = file.read_at(position, &mut bytes).map_err(|error| Fault::Disk(error.to_string()))?;
     if read < len {
-        return Err(Fault::Disk(format!("it has {read} bytes at {position}, and should have {len}")));
+        return Err(Fault::Disk(format!("read {read} bytes at position {position}, expected {len}")));
     }
     Ok(bytes)
 }

@@ -77,7 +77,9 @@ pub(crate) fn call(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, bytes: &
         return Reply::Close(format!("{} version {} is not served", key.name(), header.version));
     }
     if !broker.context.has_begun() && !cx.session.is_on_controller_listener() {
-        return Reply::Close("the broker does not serve yet: it has not caught up with its cluster".to_owned());
+        return Reply::Close(
+            "the broker does not serve requests yet: it is still catching up with the cluster".to_owned(),
+        );
     }
     let caller = cx.session.caller(header.client_id.as_deref(), to).followed(cx.is_followed);
     handler(broker, &caller, Some(cx), &mut reader).unwrap_or_else(|reply| reply)
@@ -112,7 +114,7 @@ where
 {
     let (name, version) = (caller.key().name(), caller.version());
     let request = T::decode(body, version)
-        .map_err(|error| Reply::Close(format!("a {name} v{version} request cannot be decoded: {error}")))?;
+        .map_err(|error| Reply::Close(format!("{name} v{version} request cannot be decoded: {error}")))?;
     match cluster_right(caller.key()).map_or(Ok(()), |operation| caller.check(operation, Resource::CLUSTER)) {
         Ok(()) => Ok(request),
         Err(refusal) => Err(caller.now(&refused(&request, &refusal))),
@@ -165,7 +167,7 @@ fn cluster_right(key: ApiKey) -> Option<Operation> {
 
 /// The connection that a request concerns.
 fn own<'a>(cx: Connected<'a>) -> Result<&'a mut ConnContext<Session>, Reply> {
-    cx.ok_or_else(|| Reply::Close("a request about its own connection was sent on by another broker".to_owned()))
+    cx.ok_or_else(|| Reply::Close("a connection-specific request cannot be forwarded by another broker".to_owned()))
 }
 
 /// The one list of what is served.

@@ -30,8 +30,7 @@ pub(crate) fn seal<R: Request + Encode>(
     version: i16,
     request: &R,
 ) -> Result<EnvelopeRequest<'static>, Refusal> {
-    let unwritten =
-        |error| Refusal::new(ErrorCode::InvalidRequest, format!("the request cannot be forwarded: {error}"));
+    let unwritten = |error| Refusal::new(ErrorCode::InvalidRequest, format!("failed to forward the request: {error}"));
     let sealed = frame::encode_request(R::KEY, version, 0, Some(caller.client_id()), request).map_err(unwritten)?;
     let principal = DefaultPrincipalData {
         type_: Cow::Borrowed(caller.principal().kind),
@@ -65,7 +64,9 @@ pub(crate) fn unseal<R: Request>(version: i16, answer: &EnvelopeResponse<'_>) ->
     let mut reader = Reader::new(response);
     let response = frame::decode_response_header(&mut reader, R::KEY, version)
         .and_then(|_| R::Response::decode(&mut reader, version));
-    let unreadable = |error| Refusal::new(ErrorCode::UnknownServerError, format!("the controller's answer: {error}"));
+    let unreadable = |error| {
+        Refusal::new(ErrorCode::UnknownServerError, format!("failed to decode the controller's response: {error}"))
+    };
     response.map(R::owned).map_err(unreadable)
 }
 
@@ -86,16 +87,19 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRe
 /// Carries out the request in an envelope.
 fn open(broker: &Arc<Broker>, caller: &Caller, request: &EnvelopeRequest<'_>) -> Result<Reply, Refusal> {
     if !broker.context.controller.is_here() {
-        return Err(Refusal::new(ErrorCode::NotController, "this node's controller is not the active one"));
+        return Err(Refusal::new(ErrorCode::NotController, "this node is not the active controller"));
     }
     let invalid = |why: &'static str| Refusal::new(ErrorCode::InvalidRequest, why);
-    let unreadable = |_| Refusal::new(ErrorCode::PrincipalDeserializationFailure, "the envelope names no principal");
+    let unreadable =
+        |_| Refusal::new(ErrorCode::PrincipalDeserializationFailure, "the envelope has no valid principal");
     let (principal, proof) = principal(request.request_principal.as_deref().unwrap_or_default()).map_err(unreadable)?;
-    let address = address(&request.client_host_address).ok_or_else(|| invalid("the envelope names no address"))?;
+    let address =
+        address(&request.client_host_address).ok_or_else(|| invalid("the envelope has no valid client address"))?;
     let mut reader = Reader::new(&request.request_data);
-    let header = frame::decode_request_header(&mut reader).map_err(|_| invalid("the envelope holds no request"))?;
+    let header =
+        frame::decode_request_header(&mut reader).map_err(|_| invalid("the envelope has no valid request header"))?;
     let key = ApiKey::from_code(header.key).filter(|key| key.forwardable());
-    let key = key.ok_or_else(|| invalid("a request of this kind is not forwarded"))?;
+    let key = key.ok_or_else(|| invalid("requests of this kind cannot be forwarded"))?;
     let identity = Identity {
         principal,
         proof,

@@ -31,7 +31,10 @@ where
     R::Response<'static>: Response,
 {
     if timeout_ms <= 0 {
-        return Err(Refusal::new(ErrorCode::RequestTimedOut, "the request allowed no time, so nothing was changed"));
+        return Err(Refusal::new(
+            ErrorCode::RequestTimedOut,
+            "the request timeout is zero or negative; nothing was changed",
+        ));
     }
     let timeout = Duration::from_millis(u64::try_from(timeout_ms).unwrap_or(0));
     if !context.controller.is_here() {
@@ -45,8 +48,12 @@ where
     let see = |before: &MetadataImage, records: &[_]| changed = changes::sentences(before, records);
     let deadline = Instant::now() + timeout;
     let decided = tokio::time::timeout_at(deadline, context.controller.ask_and_see(by, version, request, see)).await;
-    let busy =
-        |_| Refusal::new(ErrorCode::RequestTimedOut, "the controller is waiting for its disk; nothing was changed");
+    let busy = |_| {
+        Refusal::new(
+            ErrorCode::RequestTimedOut,
+            "timed out while the controller was waiting for its disk; nothing was changed",
+        )
+    };
     let (reply, decided) = decided.map_err(busy)??;
     changes::log(caller, &changed);
     let committed = tokio::time::timeout_at(deadline, context.controller.committed(decided)).await;
@@ -56,7 +63,7 @@ where
     match committed {
         Ok(committed) => committed.map(|()| reply),
         Err(_) => {
-            let why = "the change was decided but not committed within the request's timeout; it may still take effect";
+            let why = "the change was accepted but not committed within the request timeout; it may still take effect";
             Err(Refusal::new(ErrorCode::RequestTimedOut, why))
         }
     }
@@ -77,7 +84,7 @@ where
 {
     // Another node's request is not sent on: that node looks for the controller itcontext.
     if caller.is_on_controller_listener() {
-        return Err(Refusal::new(ErrorCode::NotController, "this node's controller is not the active one"));
+        return Err(Refusal::new(ErrorCode::NotController, "this node is not the active controller"));
     }
     let deadline = Instant::now() + timeout;
     loop {

@@ -73,7 +73,7 @@ fn streams_protocol(coordinators: &Coordinators) -> Result<(), Refusal> {
 }
 
 fn gone() -> Refusal {
-    Refusal::new(ErrorCode::NotCoordinator, "the coordinator has moved while the request waited")
+    Refusal::new(ErrorCode::NotCoordinator, "the coordinator moved while the request was pending")
 }
 
 /// Where each of these stands when those that are equal stand together, where the first of them does. A client may name
@@ -89,7 +89,7 @@ fn places<K: Ord>(keys: impl Iterator<Item = K>) -> Vec<usize> {
 
 /// A shard that says something else than it was asked broke an invariant.
 pub(super) fn mismatch() -> Refusal {
-    Refusal::new(ErrorCode::UnknownServerError, "the coordinator gave the answer of another request")
+    Refusal::new(ErrorCode::UnknownServerError, "the coordinator returned the response to another request")
 }
 
 /// Asks the shard of `group` and answers with what `respond` makes of the outcome.

@@ -68,7 +68,12 @@ where
         let outcome = match decided {
             Ok((reply, decided)) => {
                 let committed = tokio::time::timeout(COMMIT_PATIENCE, context.controller.committed(decided)).await;
-                let late = || Refusal::new(ErrorCode::RequestTimedOut, "no majority of the quorum has it yet");
+                let late = || {
+                    Refusal::new(
+                        ErrorCode::RequestTimedOut,
+                        "timed out waiting for a quorum majority to commit the change",
+                    )
+                };
                 committed.unwrap_or_else(|_| Err(late())).map(|()| reply)
             }
             Err(refusal) => Err(refusal),

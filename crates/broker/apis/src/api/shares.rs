@@ -24,7 +24,7 @@ fn share_protocol(image: &MetadataImage) -> Result<(), Refusal> {
     if image.feature(metadata::SHARE_VERSION) >= 1 {
         return Ok(());
     }
-    Err(Refusal::new(ErrorCode::UnsupportedVersion, "share groups need share.version 1"))
+    Err(Refusal::new(ErrorCode::UnsupportedVersion, "share groups require share.version 1"))
 }
 
 fn check_member(member: &str) -> Result<(), Refusal> {

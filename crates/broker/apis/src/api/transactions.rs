@@ -35,7 +35,7 @@ async fn ask(
     decide: impl FnOnce(&mut Transactions, Now, Ticket, &mut Effects<Transactions>),
 ) -> Result<txn_coordinator::Reply, Refusal> {
     let index = TransactionCoordinator::shard_of(&coordinators.context.image(), id)?;
-    let gone = |_| Refusal::new(ErrorCode::NotCoordinator, "the coordinator has moved while the request waited");
+    let gone = |_| Refusal::new(ErrorCode::NotCoordinator, "the coordinator moved while the request was pending");
     coordinators.transactions.ask(index, decide)?.await.map_err(gone)?
 }
 
@@ -58,12 +58,12 @@ async fn ask_with_spare(
 
 /// A shard that says something else than it was asked broke an invariant.
 fn mismatch() -> Refusal {
-    Refusal::new(ErrorCode::UnknownServerError, "the coordinator gave the answer of another request")
+    Refusal::new(ErrorCode::UnknownServerError, "the coordinator returned the response to another request")
 }
 
 fn check_id(id: &str) -> Result<(), Refusal> {
     if id.is_empty() {
-        return Err(Refusal::new(ErrorCode::InvalidRequest, "a transactional id is not empty"));
+        return Err(Refusal::new(ErrorCode::InvalidRequest, "transactional ID must not be empty"));
     }
     Ok(())
 }

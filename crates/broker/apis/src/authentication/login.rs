@@ -35,7 +35,8 @@ pub(crate) fn handshake(
     let Some(login) = login else { return caller.now(&response(ErrorCode::IllegalSaslState)) };
     let Some(mechanism) = mechanisms.iter().find(|mechanism| mechanism.name() == request.mechanism) else {
         let refusal = caller.later(&response(ErrorCode::UnsupportedSaslMechanism));
-        let reason = format!("it wants to log in by {}, which its listener does not serve", request.mechanism);
+        let reason =
+            format!("the client requested SASL mechanism {}, which this listener does not serve", request.mechanism);
         return ended(refusal, reason);
     };
     login.exchange = Some(ServerLogin::new(*mechanism));
@@ -65,7 +66,7 @@ pub(crate) fn authenticate(
             ..SaslAuthenticateResponse::default()
         }),
         Err(Refused { message, why }) => {
-            let reason = format!("its login failed: {}", why.as_ref().unwrap_or(&message));
+            let reason = format!("authentication failed: {}", why.as_ref().unwrap_or(&message));
             let refusal = caller.later(&SaslAuthenticateResponse {
                 error_code: ErrorCode::SaslAuthenticationFailed.code(),
                 error_message: Some(Cow::Owned(message)),
@@ -87,7 +88,7 @@ pub(crate) fn bare_message(broker: &Arc<Broker>, cx: &mut ConnContext<Session>, 
         Err(Refused { message, why }) => {
             let to = ReplyTo { key: ApiKey::SaslAuthenticate, version: 0, correlation_id: 0 };
             let caller = cx.session.caller(None, to);
-            after_a_while(broker, &caller, None, format!("its login failed: {}", why.unwrap_or(message)))
+            after_a_while(broker, &caller, None, format!("authentication failed: {}", why.unwrap_or(message)))
         }
     }
 }
@@ -97,7 +98,7 @@ fn step(broker: &Broker, cx: &mut ConnContext<Session>, message: &[u8]) -> Resul
     let listener = Arc::clone(&cx.peer.listener);
     let failed = |why: &str| Refused { message: why.to_owned(), why: None };
     let exchange = cx.session.login().and_then(|login| login.exchange.take());
-    let mut exchange = exchange.ok_or_else(|| failed("no mechanism was chosen"))?;
+    let mut exchange = exchange.ok_or_else(|| failed("no SASL mechanism was selected"))?;
     let mechanism = exchange.mechanism();
     let accounts = broker.authentication.accounts(&broker.context, &listener, mechanism);
     let accounts = accounts.ok_or_else(|| failed("the listener does not serve the mechanism"))?;

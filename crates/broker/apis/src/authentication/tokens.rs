@@ -104,7 +104,7 @@ impl Provider {
     }
 
     pub(super) fn check(&self, token: &str, now_ms: i64) -> Result<BearerToken, auth::AuthError> {
-        let keys = self.keys.lock().clone().ok_or("the provider has not told its keys yet")?;
+        let keys = self.keys.lock().clone().ok_or("the OAuth provider's signing keys have not been loaded yet")?;
         let checked = self.rules.check(token, &keys, now_ms);
         if checked.is_err() {
             self.lacks_one.store(true, Ordering::Relaxed);

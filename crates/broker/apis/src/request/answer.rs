@@ -27,10 +27,10 @@ impl ReplyTo {
     pub(crate) fn encode(self, response: &impl Response, files: Vec<FileRange>) -> Result<Outgoing, ProtocolError> {
         let mut writer = Writer::default();
         frame::encode_response(self.correlation_id, self.key, self.version, response, &mut writer)
-            .map_err(|error| format!("the {} v{} answer cannot be encoded: {error}", self.key.name(), self.version))?;
+            .map_err(|error| format!("failed to encode the {} v{} response: {error}", self.key.name(), self.version))?;
         assert_eq!(writer.splices.len(), files.len(), "every spliced record set has its file range");
         let files = writer.splices.iter().zip(files).map(|(splice, range)| {
-            assert_eq!(splice.len, range.len, "a file range fills its splice");
+            assert_eq!(splice.len, range.len, "each file range has the same length as its splice");
             FilePiece { at: splice.at, file: range.file, position: range.position, len: range.len }
         });
         Ok(Outgoing {
@@ -49,13 +49,13 @@ pub(crate) async fn awaited(caller: &Caller, mut reply: Reply) -> Option<Outgoin
         reply = undecided.await;
     }
     match reply {
-        Reply::Undecided(_) => unreachable!("it was waited for"),
-        Reply::Last(..) => unreachable!("only a login that failed ends with its answer"),
+        Reply::Undecided(_) => unreachable!("the undecided reply was awaited above"),
+        Reply::Last(..) => unreachable!("only a failed authentication closes the connection after its response"),
         Reply::Now(outgoing) => Some(outgoing),
         Reply::Later(pending) => pending.await,
         Reply::Nothing => None,
         Reply::Close(reason) => {
-            tracing::warn!(%caller, %reason, "a connection is closed");
+            tracing::warn!(%caller, %reason, "closing connection");
             None
         }
     }

@@ -64,7 +64,7 @@ impl Audit {
             return Ok(Self(None));
         };
         if !config.has_authorizer {
-            return Err("thalweg.audit.log tells what the authorizer decides: set authorizer.class.name, too".into());
+            return Err("thalweg.audit.log records authorizer decisions; also set authorizer.class.name".into());
         }
         let allowed = config.value("thalweg.audit.log.allowed").unwrap_or_default();
         let audit = On {
@@ -194,7 +194,7 @@ impl On {
             return;
         }
         if let Err(error) = self.write(&waiting) {
-            tracing::error!(%error, path = %self.path.display(), "the audit log cannot be written: its lines wait");
+            tracing::error!(%error, path = %self.path.display(), "the audit log cannot be written; buffering its entries");
             let mut state = self.state.lock();
             let since = std::mem::replace(&mut state.waiting, waiting);
             state.waiting.extend(since);

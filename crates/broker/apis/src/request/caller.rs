@@ -179,7 +179,7 @@ impl Caller {
     /// The answer of a request that waited; `None` closes the connection.
     pub(crate) fn later(&self, response: &impl Response) -> Option<Outgoing> {
         let encoded = self.encode(response, Vec::new());
-        encoded.inspect_err(|reason| tracing::error!(%reason, caller = %self, "an answer could not be encoded")).ok()
+        encoded.inspect_err(|reason| tracing::error!(%reason, caller = %self, "failed to encode a response")).ok()
     }
 
     /// The encoded answer with `files` standing where the response's spliced records are, in their order.

@@ -55,24 +55,24 @@ fn sentence(before: &MetadataImage, partitions: &BTreeMap<Uuid, usize>, record: 
         }
         MetadataRecord::Config(config) => Some(config_sentence(config)),
         MetadataRecord::UserScramCredential(credential) => {
-            Some(format!("user {} has a new SCRAM credential", shown(&credential.name)))
+            Some(format!("set a SCRAM credential for user {}", shown(&credential.name)))
         }
         MetadataRecord::RemoveUserScramCredential(removed) => {
-            Some(format!("a SCRAM credential of user {} is deleted", shown(&removed.name)))
+            Some(format!("deleted a SCRAM credential of user {}", shown(&removed.name)))
         }
         // A token's id is no secret; what it is made into is.
         MetadataRecord::DelegationToken(token) => {
             let (owner, id) = (shown(&token.owner), shown(&token.token_id));
             Some(match before.delegation_token(&token.token_id) {
-                None => format!("delegation token {id} is made for {owner}"),
-                Some(_) => format!("delegation token {id} of {owner} ends at another time"),
+                None => format!("created delegation token {id} for {owner}"),
+                Some(_) => format!("changed the expiry time of delegation token {id} of {owner}"),
             })
         }
         MetadataRecord::RemoveDelegationToken(removed) => {
             Some(format!("delegation token {} is over", shown(&removed.token_id)))
         }
         MetadataRecord::FeatureLevel(feature) => {
-            Some(format!("feature {} is at level {} now", feature.name, feature.feature_level))
+            Some(format!("set feature {} to level {}", feature.name, feature.feature_level))
         }
         _ => None,
     }

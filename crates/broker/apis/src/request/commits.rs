@@ -70,7 +70,8 @@ impl Commits {
         if !self.open.contains_key(&partition.tp) {
             return Ok(());
         }
-        let why = format!("the last records of {} are not on disk after {COMMIT_WAIT_MS_MAX} ms", partition.tp);
+        let why =
+            format!("the latest records of {} were not flushed to disk within {COMMIT_WAIT_MS_MAX} ms", partition.tp);
         Err(Refusal::new(ErrorCode::RequestTimedOut, why))
     }
 }

@@ -32,10 +32,10 @@ impl Login {
             return Ok(());
         }
         if !self.is_done() && key != ApiKey::ApiVersions {
-            return Err(format!("a {} request came before the client had logged in", key.name()).into());
+            return Err(format!("received a {} request before the client authenticated", key.name()).into());
         }
         match self.ends {
-            Some(ends) if ends <= now => Err("its login is over, and it has not logged in again".into()),
+            Some(ends) if ends <= now => Err("the SASL session expired and the client did not re-authenticate".into()),
             _ => Ok(()),
         }
     }

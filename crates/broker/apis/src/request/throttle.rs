@@ -85,7 +85,7 @@ impl Throttle {
         let wait = meters.mutation_debt(now, user, client_id);
         let knows = |(key, since): &(ApiKey, i16)| *key == caller.key() && caller.version() >= *since;
         if !wait.is_zero() && MUTATIONS.iter().any(knows) {
-            let why = format!("the quota controller_mutation_rate is used up for {} ms", wait.as_millis());
+            let why = format!("controller_mutation_rate quota exceeded; throttled for {} ms", wait.as_millis());
             return Err(Refusal::new(ErrorCode::ThrottlingQuotaExceeded, why));
         }
         meters.take_mutations(now, user, client_id, partitions as f64);

@@ -173,7 +173,7 @@ impl<M: Hosted> Host<M> {
                 answer::<M>(released);
             }
             Err(why) => {
-                tracing::error!(partition = %self.partition.tp, %why, "a coordinator cannot be loaded");
+                tracing::error!(partition = %self.partition.tp, %why, "failed to load coordinator state");
                 self.close(&Refusal::new(ErrorCode::NotCoordinator, why));
             }
         }
@@ -197,10 +197,10 @@ impl<M: Hosted> Host<M> {
                 shard.decide(|machine, effects| decide(machine, now, ticket, effects, found));
             }
             Phase::Loading(_) => {
-                let why = format!("{} is being loaded", self.partition.tp);
+                let why = format!("{} is still loading", self.partition.tp);
                 return Err(Refusal::new(ErrorCode::CoordinatorLoadInProgress, why));
             }
-            Phase::Closed => return Err(Refusal::new(ErrorCode::NotCoordinator, "the coordinator has closed")),
+            Phase::Closed => return Err(Refusal::new(ErrorCode::NotCoordinator, "the coordinator has shut down")),
         }
         inner.next_ticket += 1;
         inner.waiting.insert(ticket, Asker { sender, told });
@@ -352,7 +352,7 @@ impl<M: Hosted> Observer for Host<M> {
     }
 
     fn failed(&self) {
-        self.close(&Refusal::new(ErrorCode::NotCoordinator, "the log dir of the coordinator has failed"));
+        self.close(&Refusal::new(ErrorCode::NotCoordinator, "the coordinator's log dir has failed"));
     }
 }
 

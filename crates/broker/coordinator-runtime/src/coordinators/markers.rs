@@ -133,12 +133,12 @@ impl About {
     fn report(&self, coordinators: &Coordinators, outcome: impl Iterator<Item = (Box<str>, i32, ErrorCode)>) {
         let (mut told, mut failed) = (Partitions::new(), Partitions::new());
         for (topic, partition, code) in outcome {
-            tracing::debug!(id = %telemetry::shown(&self.id), %topic, partition, ?code, "a partition was told of a transaction's end");
+            tracing::debug!(id = %telemetry::shown(&self.id), %topic, partition, ?code, "transaction marker write finished");
             let list = match code {
                 ErrorCode::None => &mut told,
                 // Its producer has been fenced there since, so that nothing of the transaction is open.
                 ErrorCode::InvalidProducerEpoch => {
-                    tracing::warn!(id = %telemetry::shown(&self.id), %topic, partition, "a transaction had ended before its marker came");
+                    tracing::warn!(id = %telemetry::shown(&self.id), %topic, partition, "transaction ended before its marker arrived");
                     &mut told
                 }
                 _ => &mut failed,

@@ -86,6 +86,6 @@ fn delete(coordinators: &Coordinators, cut: &Cut) {
     match deleted {
         // There is no need to wait: records that stay are deleted with the next cut.
         Ok(dir) => drop(coordinators.manager.log_dirs[dir].flusher.want_log_starts()),
-        Err(refusal) => tracing::warn!(%refusal, "{}-{} cannot be cut", ShareStates::TOPIC, cut.index),
+        Err(refusal) => tracing::warn!(%refusal, "failed to prune {}-{}", ShareStates::TOPIC, cut.index),
     }
 }

@@ -135,7 +135,7 @@ async fn ask_share_coordinator(coordinators: &Arc<Coordinators>, place: &mut Pla
         }
         // No member has read there yet.
         Ok(_) => {}
-        Err(refusal) => tracing::debug!(share = %key, %refusal, "it is not known where a share group is"),
+        Err(refusal) => tracing::debug!(share = %key, %refusal, "failed to read the state summary of a share group"),
     }
 }
 
@@ -166,9 +166,9 @@ async fn ask_leaders(coordinators: &Coordinators, mut elsewhere: BTreeMap<NodeId
             match answer.await {
                 Ok(Ok(body)) => take(&body, asked),
                 Ok(Err(error)) => {
-                    tracing::debug!(%leader, %error, "the lag of groups is not known: the leader does not answer");
+                    tracing::debug!(%leader, %error, "group lag is unknown: no response from the partition leader");
                 }
-                Err(_) => tracing::debug!(%leader, "the lag of groups is not known: the node stops"),
+                Err(_) => tracing::debug!(%leader, "group lag is unknown: the node is shutting down"),
             }
         }
         elsewhere = left;
@@ -204,7 +204,8 @@ fn send(coordinators: &Coordinators, leader: NodeId, asked: &Asked<'_>, is_exact
         topics,
         ..ListOffsetsRequest::default()
     };
-    let outbound = Outbound::new(&request, VERSION, TIMEOUT).expect("names of topics fit into this version");
+    let outbound =
+        Outbound::new(&request, VERSION, TIMEOUT).expect("topic names can be encoded in this request version");
     let (answered, answer) = oneshot::channel();
     // The asker may have gone.
     coordinators.context.lanes.observation.ask(&address, outbound, Box::new(|outcome| drop(answered.send(outcome))));

@@ -71,7 +71,7 @@ pub(super) async fn create(coordinators: &Coordinators) -> Result<(), InternalTo
     let request = CreateTopicsRequest { topics: vec![topic], ..CreateTopicsRequest::default() };
     let asked = coordinators.context.controller.ask_wherever(CREATE_TOPICS_VERSION, &request, TIMEOUT).await;
     let response = asked.map_err(|refusal| refusal.to_string())?;
-    let Some(topic) = response.topics.first() else { return Err("the controller's answer is empty".into()) };
+    let Some(topic) = response.topics.first() else { return Err("the controller returned an empty response".into()) };
     match ErrorCode::from_code(topic.error_code) {
         // Another node was faster.
         Some(ErrorCode::None | ErrorCode::TopicAlreadyExists) => Ok(()),
@@ -122,7 +122,7 @@ async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Resu
         let appended = partition.append_internal(&batch, coordinators.context.clock.wall());
         return Ok(appended.map(drop).map_err(|refusal| refusal.to_string())?);
     }
-    let address = coordinators.context.address_of(leader).ok_or("its leader cannot be reached")?;
+    let address = coordinators.context.address_of(leader).ok_or("the partition leader is unreachable")?;
     let records = Records::Bytes(batch.into());
     let data = PartitionProduceData { index, records, ..PartitionProduceData::default() };
     let topic = TopicProduceData { name: TOPIC.into(), partition_data: vec![data], ..TopicProduceData::default() };
@@ -134,7 +134,7 @@ async fn append(coordinators: &Coordinators, index: i32, batch: Vec<u8>) -> Resu
         });
     match asked.await.map_err(|error| error.to_string())? {
         Some(0) => Ok(()),
-        code => Err(format!("its leader refuses with code {code:?}").into()),
+        code => Err(format!("the partition leader returned error code {code:?}").into()),
     }
 }
 
@@ -174,7 +174,7 @@ async fn read_some(coordinators: &Coordinators, index: i32, at: &mut Offset) -> 
         }
         return Ok(partition.read_own(*at, READ_BYTES).map_err(|refusal| refusal.to_string())?);
     }
-    let address = coordinators.context.address_of(leader).ok_or("its leader cannot be reached")?;
+    let address = coordinators.context.address_of(leader).ok_or("the partition leader is unreachable")?;
     let wanted = FetchPartition {
         partition: index,
         fetch_offset: at.0,
@@ -193,6 +193,6 @@ async fn read_some(coordinators: &Coordinators, index: i32, at: &mut Offset) -> 
         });
     match asked.await.map_err(|error| error.to_string())? {
         Some((0, bytes)) => Ok(bytes),
-        answer => Err(format!("its leader refuses with code {:?}", answer.map(|(code, _)| code)).into()),
+        answer => Err(format!("the partition leader returned error code {:?}", answer.map(|(code, _)| code)).into()),
     }
 }

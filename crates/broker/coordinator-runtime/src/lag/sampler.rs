@@ -81,7 +81,7 @@ pub async fn run(coordinators: Arc<Coordinators>, ended: oneshot::Receiver<()>) 
     if log::exists(&coordinators.context.image()) {
         coordinators.histories.0.lock().close(|_| true);
         if tokio::time::timeout(FLUSH_MAX, write(&coordinators)).await.is_err() {
-            tracing::warn!("the last minutes of the lag of groups are not written: the node stops");
+            tracing::warn!("timed out writing the last minutes of group lag history during shutdown");
         }
     }
 }
@@ -162,12 +162,12 @@ async fn resume(coordinators: &Coordinators, index: i32, now: Timestamp) {
     if log::exists(&coordinators.context.quorum.committed_image()) {
         let mut see = |key: &[u8], value: Option<&[u8]>| drop(records.insert(key.to_vec(), value.map(<[u8]>::to_vec)));
         if let Err(why) = log::read(coordinators, index, &mut see).await {
-            tracing::debug!(index, %why, "the history of the lag of groups cannot be read");
+            tracing::debug!(index, %why, "failed to read group lag history");
             let mut state = coordinators.histories.0.lock();
             let Some(shard) = state.shards.get_mut(&index) else { return };
             shard.failures += 1;
             if shard.failures >= READS_MAX {
-                tracing::warn!(index, %why, "the history of the lag of groups cannot be read, and begins anew");
+                tracing::warn!(index, %why, "failed to read group lag history; starting a new history");
                 shard.is_read = true;
             }
             return;
@@ -207,14 +207,14 @@ async fn write(coordinators: &Coordinators) {
             return;
         }
         if let Err(why) = log::create(coordinators).await {
-            tracing::warn!(%why, "the topic for the lag of groups cannot be made");
+            tracing::warn!(%why, "failed to create the group lag history topic");
         }
     }
     let mut by_shard: BTreeMap<i32, Vec<Record>> = BTreeMap::new();
     unwritten.into_iter().for_each(|(shard, record)| by_shard.entry(shard).or_default().push(record));
     for (shard, records) in by_shard {
         if let Err(why) = log::write(coordinators, shard, &records).await {
-            tracing::debug!(shard, %why, "the history of the lag of groups cannot be written");
+            tracing::debug!(shard, %why, "group lag history cannot be written");
             let mut state = coordinators.histories.0.lock();
             // Before what was sampled since: of two records of a key the later one holds.
             records.into_iter().rev().for_each(|record| state.unwritten.push_front((shard, record)));

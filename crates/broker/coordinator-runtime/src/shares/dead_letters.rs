@@ -110,11 +110,11 @@ pub(super) fn refusal(config: &NodeConfig, image: &MetadataImage, topic: &str) -
         return Some("it does not exist".to_owned());
     }
     if image.configs(2, topic).any(|(name, value)| name.ends_with(".schema.validation") && value.trim() == "true") {
-        return Some("it validates schemas, which dead letters need not match".to_owned());
+        return Some("it has schema validation enabled, which dead-letter records may fail".to_owned());
     }
     let allows = "errors.deadletterqueue.group.enable";
     let is_allowed = image.configs(2, topic).any(|(name, value)| name == allows && value.trim() == "true");
-    (!is_allowed).then(|| format!("its config {allows} is not true"))
+    (!is_allowed).then(|| format!("its {allows} config is not set to true"))
 }
 
 impl Letter {
@@ -124,10 +124,11 @@ impl Letter {
         }
         let image = coordinators.context.image();
         let Some(target) = coordinators.shares.settings(&image, &self.held.key.group).letters else {
-            return self.give_up(coordinators, "the group has no topic for dead letters any more");
+            return self.give_up(coordinators, "the group does not have a dead-letter topic any more");
         };
         if let Some(why) = refusal(&coordinators.context.config, &image, &target.topic) {
-            return self.give_up(coordinators, &format!("{} does not take dead letters: {why}", target.topic));
+            return self
+                .give_up(coordinators, &format!("{} cannot be used as a dead-letter topic: {why}", target.topic));
         }
         if let Err(why) = self.authorize(coordinators, &image, &target) {
             return self.give_up(coordinators, &why);
@@ -147,13 +148,14 @@ impl Letter {
     /// Checks that the user who configured the dead-letter topic may write to it, and may read what is copied.
     fn authorize(&self, coordinators: &Coordinators, image: &MetadataImage, target: &Target) -> Result<(), String> {
         let Some(author) = DeadLetterAuthor::of_group(image, &self.held.key.group) else { return Ok(()) };
-        let principal = Principal::parse(&author.principal).ok_or("the group's dead-letter author is no principal")?;
+        let principal = Principal::parse(&author.principal)
+            .ok_or("the user who configured the group's dead-letter topic is not a valid principal")?;
         let copied = target.copies.then_some((Operation::Read, &*self.held.partition.tp.topic));
         for (operation, topic) in [(Operation::Write, &*target.topic)].into_iter().chain(copied) {
             let action = Action { principal, host: author.host, operation, resource: Resource::topic(topic) };
             if !(coordinators.authorize_dead_letters)(&action) {
                 return Err(format!(
-                    "{principal}, who configured them, is not authorized to {operation} topic {topic}"
+                    "{principal}, who configured the dead-letter topic, is not authorized to {operation} topic {topic}"
                 ));
             }
         }
@@ -211,7 +213,9 @@ impl Letter {
                     [DeadLetters { last: middle, ..self.dead }, DeadLetters { first: middle + 1, ..self.dead }];
                 coordinators.shares.letters.add(coordinators, &self.held, halves);
             }
-            code => self.give_up(coordinators, &format!("the dead-letter topic rejected them with {}", code.name())),
+            code => {
+                self.give_up(coordinators, &format!("the dead-letter topic rejected the records with {}", code.name()))
+            }
         }
     }
 
@@ -295,7 +299,7 @@ impl Letter {
     fn again(mut self, coordinators: &Arc<Coordinators>) {
         self.attempts += 1;
         if self.attempts >= ATTEMPTS_MAX {
-            return self.give_up(coordinators, "the topic's leader cannot be reached");
+            return self.give_up(coordinators, "the dead-letter topic's leader is unreachable");
         }
         self.schedule(coordinators, PAUSE_MS);
     }
@@ -309,7 +313,7 @@ impl Letter {
 
     fn give_up(self, coordinators: &Arc<Coordinators>, why: &str) {
         let DeadLetters { first, last, .. } = self.dead;
-        tracing::error!(share = %self.held.key, first, last, "dead letters are lost: {why}");
+        tracing::error!(share = %self.held.key, first, last, "dropped dead-letter records: {why}");
         self.done(coordinators, false);
     }
 

@@ -175,7 +175,7 @@ pub(super) async fn load(coordinators: Arc<Coordinators>, held: Arc<Held>) {
             coordinators.shares.letters.add(&coordinators, &held, dying);
         }
         Err(refusal) => {
-            tracing::warn!(share = %held.key, %refusal, "a partition cannot be read for its share group");
+            tracing::warn!(share = %held.key, %refusal, "failed to load share partition state");
             coordinators.shares.forget(&held, &understood(refusal));
         }
     }
@@ -198,7 +198,7 @@ async fn read(coordinators: &Arc<Coordinators>, held: &Held) -> Result<(i32, Sha
         start
     };
     let share = SharePartition::new(start, &batches).map_err(|why| {
-        let why = format!("what the share coordinator knows of {} contradicts itself: {why}", held.key);
+        let why = format!("the share coordinator's state for {} is inconsistent: {why}", held.key);
         Refusal::new(ErrorCode::UnknownServerError, why)
     })?;
     Ok((state_epoch, share))

@@ -75,12 +75,12 @@ async fn ask_once(coordinators: &Arc<Coordinators>, key: &Key, ask: &Ask) -> Res
 
 /// Returns the error for a coordinator that has moved before it responded.
 pub fn gone() -> Refusal {
-    Refusal::new(ErrorCode::NotCoordinator, "the share coordinator has moved while the request waited")
+    Refusal::new(ErrorCode::NotCoordinator, "the share coordinator moved while the request was pending")
 }
 
 /// A coordinator that says something else than it was asked broke an invariant.
 pub fn mismatch() -> Refusal {
-    Refusal::new(ErrorCode::UnknownServerError, "the share coordinator gave the answer of another request")
+    Refusal::new(ErrorCode::UnknownServerError, "the share coordinator returned the response to another request")
 }
 
 /// Where the share coordinator of a partition is; `None` for this node.
@@ -93,7 +93,7 @@ fn coordinator(coordinators: &Coordinators, key: &Key) -> Result<Option<Address>
         return Ok(None);
     }
     coordinators.context.address_of(leader).map(Some).ok_or_else(|| {
-        let why = format!("{}-{index} has no leader that can be reached", ShareStates::TOPIC);
+        let why = format!("{}-{index} has no leader that is reachable", ShareStates::TOPIC);
         Refusal::new(ErrorCode::CoordinatorNotAvailable, why)
     })
 }
@@ -116,7 +116,7 @@ pub fn ask_here(coordinators: &Coordinators, key: &Key, ask: &Ask) -> Result<Ans
 /// Tells the share coordinator something that nobody waits for. If it does not get there, a record is delivered once
 /// more than it was counted.
 pub fn send(coordinators: &Arc<Coordinators>, key: &Key, written: Written) {
-    let lost = |why: &dyn std::fmt::Display| tracing::debug!(share = %key, %why, "a change of locks is not written");
+    let lost = |why: &dyn std::fmt::Display| tracing::debug!(share = %key, %why, "failed to persist a change of acquisition locks");
     match coordinator(coordinators, key) {
         Ok(None) => match ask_here(coordinators, key, &Ask::Write(written)) {
             Ok(answer) => drop(answer),

@@ -222,7 +222,7 @@ impl Partition {
             state.replica.check_in_sync()?;
         }
         if batch.size() as u64 > config.segment_bytes {
-            let why = format!("the batch of {} bytes is over segment.bytes, {}", batch.size(), config.segment_bytes);
+            let why = format!("batch size of {} bytes exceeds segment.bytes ({})", batch.size(), config.segment_bytes);
             return Err(Refusal::new(ErrorCode::RecordListTooLarge, why));
         }
         let (_, epoch) = state.replica.leader();
@@ -272,8 +272,9 @@ impl Partition {
 }
 
 fn internal(bytes: &[u8]) -> Result<ValidBatch<'_>, Refusal> {
-    ValidBatch::internal(bytes)
-        .map_err(|error| Refusal::new(ErrorCode::UnknownServerError, format!("a batch of the node's own: {error}")))
+    ValidBatch::internal(bytes).map_err(|error| {
+        Refusal::new(ErrorCode::UnknownServerError, format!("invalid batch from the node's own writer: {error}"))
+    })
 }
 
 /// The batch that ends a transaction.

@@ -115,14 +115,14 @@ impl Partition {
         state.check_follows(epoch)?;
         let (log_end, high_watermark) = (state.log.log_end(), state.replica.high_watermark());
         if to < high_watermark {
-            tracing::warn!(partition = %self.tp, %to, %high_watermark, "records that were committed are cut off: a replica that was out of sync leads");
+            tracing::warn!(partition = %self.tp, %to, %high_watermark, "truncating committed records: an out-of-sync replica became the leader");
         }
         let done = state.log.truncate_to(to).and_then(|()| Ok(state.log.sync_uncertain()?));
         self.settle_cut(state, done, |replica, end| {
             replica.on_truncated(end);
             replica.on_durable(end);
         })?;
-        tracing::info!(partition = %self.tp, from = %log_end, %to, "cut off records that the leader does not have");
+        tracing::info!(partition = %self.tp, from = %log_end, %to, "truncated records that the leader does not have");
         Ok(())
     }
 
@@ -136,7 +136,7 @@ impl Partition {
         state.check_follows(epoch)?;
         let done = state.log.truncate_fully(start);
         self.settle_cut(state, done, replication::Replica::begin_at)?;
-        tracing::info!(partition = %self.tp, %start, "the replica begins anew at the leader's log start");
+        tracing::info!(partition = %self.tp, %start, "fully truncated the replica; restarting at the leader's log start offset");
         Ok(())
     }
 
@@ -190,7 +190,10 @@ impl super::State {
             return Err(offline(error));
         }
         if self.replica.leads() || self.replica.leader().1 != epoch {
-            let why = format!("the answer is of epoch {epoch}, this is epoch {}", self.replica.leader().1);
+            let why = format!(
+                "the response is for leader epoch {epoch}, but the current epoch is {}",
+                self.replica.leader().1
+            );
             return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, why));
         }
         Ok(())

@@ -125,8 +125,10 @@ impl State {
     fn read_into(&mut self, request: &ReadRequest, outcome: &mut ReadOutcome) -> Result<(), Refusal> {
         if (self.log.log_start()..self.log.local_start()).contains(&request.offset) {
             if request.follower.is_some() {
-                let why =
-                    format!("offset {} is in tiered storage: begin at the leader's first local offset", request.offset);
+                let why = format!(
+                    "offset {} is in tiered storage; fetch from the leader's local log start offset",
+                    request.offset
+                );
                 return Err(Refusal::new(ErrorCode::OffsetMovedToTieredStorage, why));
             }
             outcome.is_tiered = true;
@@ -261,7 +263,7 @@ impl Partition {
         if let Some((Follower { node, .. }, ..)) = request.follower
             && !state.replica.has_follower(node)
         {
-            let why = format!("replica {node} is not one of the partition's replicas");
+            let why = format!("replica {node} is not assigned to this partition");
             return Err(Refusal::new(ErrorCode::NotLeaderOrFollower, why));
         }
         let diverging = if request.last_fetched_epoch.0 >= 0 { diverging(&state, request)? } else { None };

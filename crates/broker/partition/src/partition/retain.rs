@@ -56,14 +56,14 @@ impl Partition {
         }
         let (high_watermark, before) = (state.replica.high_watermark(), state.log.log_start());
         if let Err(refusal) = state.log.delete_records(start, high_watermark) {
-            tracing::error!(partition = %self.tp, %refusal, "the log start cannot be moved");
+            tracing::error!(partition = %self.tp, %refusal, "failed to advance the log start offset");
         }
         let dropped = state.log.drop_deleted();
         let followers = if state.log.log_start() > before { state.followers() } else { Vec::new() };
         drop(state);
         wake(followers);
         dropped.unwrap_or_else(|error| {
-            tracing::error!(partition = %self.tp, %error, "deleted segments cannot be dropped");
+            tracing::error!(partition = %self.tp, %error, "failed to remove deleted segments");
             self.home.load().committer.break_with(&error);
             None
         })

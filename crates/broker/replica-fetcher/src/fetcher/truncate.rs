@@ -103,7 +103,7 @@ impl Fetcher {
         epoch: LeaderEpoch,
     ) -> Result<(), Option<Refusal>> {
         let tiers = self.deps.tiers.as_ref().ok_or_else(|| {
-            let why = "the leader has moved its records to tiered storage, which is off on this node";
+            let why = "the leader moved its records to tiered storage, which is disabled on this node";
             Refusal::new(ErrorCode::KafkaStorageError, why)
         })?;
         let is_late = {
@@ -123,7 +123,7 @@ impl Fetcher {
             partition.prepare_cut(epoch, (LeaderEpoch::NONE, Offset::ZERO))?;
             self.checkpoint(partition, RECOVERY_POINT)?;
             partition.begin_tiered(epoch, (end, log_start), &epochs, &producers)?;
-            tracing::info!(partition = %partition.tp, %log_start, from = %end, "the replica begins after tiered storage");
+            tracing::info!(partition = %partition.tp, %log_start, from = %end, "the replica's local log starts after the records in tiered storage");
             return Ok(());
         }
         // This node may not have read yet which copies there are.
@@ -133,7 +133,7 @@ impl Fetcher {
     /// Writes a checkpoint of the partition's log dir. That of the recovery points has to precede a cut.
     fn checkpoint(&self, partition: &Partition, name: &str) -> Result<(), Refusal> {
         checkpoint(&self.deps.manager, partition.dir(), name).map_err(|error| {
-            Refusal::new(ErrorCode::KafkaStorageError, format!("a checkpoint could not be written: {error}"))
+            Refusal::new(ErrorCode::KafkaStorageError, format!("failed to write a checkpoint: {error}"))
         })
     }
 

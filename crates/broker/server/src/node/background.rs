@@ -90,13 +90,13 @@ impl Background {
         self.is_starting = false;
         self.broker.manager.partitions.put_strays_aside();
         self.broker.context.ready.store(true, Ordering::Release);
-        tracing::info!("this node serves");
+        tracing::info!("node is ready to serve requests");
     }
 
     fn note_high_watermarks(&self) {
         for (at, handle) in self.broker.manager.log_dirs.iter().enumerate().filter(|(_, handle)| !handle.is_offline()) {
             if let Err(error) = checkpoint(&self.broker.manager, at, checkpoint_name::HIGH_WATERMARK) {
-                tracing::error!(%error, "a checkpoint could not be written");
+                tracing::error!(%error, "failed to write the high watermark checkpoint");
                 handle.fail(&error);
             }
         }

@@ -426,7 +426,7 @@ fn open(
 
 fn resolve(bind: &Endpoint) -> std::io::Result<SocketAddr> {
     let mut found = (bind.host.as_str(), bind.port).to_socket_addrs()?;
-    found.next().ok_or_else(|| std::io::Error::other("the host name has no address"))
+    found.next().ok_or_else(|| std::io::Error::other("the host name did not resolve to any address"))
 }
 
 fn host_of(listener: &Listener, bound: SocketAddr) -> String {

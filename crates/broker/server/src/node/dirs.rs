@@ -111,7 +111,7 @@ impl Dirs {
                 PartitionDir::Deleted(_) => {
                     let path = dir.path().join(name);
                     if let Err(error) = dir.disk().remove_dir_all(&path) {
-                        tracing::warn!(path = %path.display(), %error, "a deleted topic's folder cannot be removed");
+                        tracing::warn!(path = %path.display(), %error, "failed to remove a deleted topic's directory");
                     }
                 }
                 PartitionDir::Future(tp) => {
@@ -154,8 +154,8 @@ fn refuse_copied_dirs<'d>(dirs: impl Iterator<Item = &'d LogDir>) -> Result<(), 
         let Some(id) = dir.meta().directory_id else { continue };
         if let Some(other) = seen.insert(id, dir.path()) {
             let why = format!(
-                "{} and {} have the same directory.id, {id}: meta.properties of one is a copy. Take that line out of the one that was \
-                 added, which then gets an id of its own",
+                "{} and {} have the same directory.id, {id}: one meta.properties is a copy of the other. Remove the \
+                 directory.id line in the newly added directory, which then gets its own ID",
                 other.display(),
                 dir.path().display()
             );
@@ -184,8 +184,9 @@ fn refuse_copies<'d>(dirs: impl Iterator<Item = &'d (LogDir, LogDirState)>) -> R
             let Ok(id) = partition_log::topic_id(dir.disk().as_ref(), &path) else { continue };
             if let Some(other) = seen.insert(id, path.clone()) {
                 let why = format!(
-                    "partition {tp} has two folders, {} and {}: move the one that is not to be used out of its log dir, and start \
-                     again. Of the two, the one whose log dir had failed or was left out of log.dirs for a while lacks newer records",
+                    "partition {tp} has two directories, {} and {}: move the unwanted one out of its log dir and \
+                     restart. The one whose log dir failed or was temporarily removed from log.dirs is missing newer \
+                     records",
                     other.display(),
                     path.display()
                 );
@@ -253,7 +254,7 @@ fn take_back(dir: &LogDir, clean: bool) -> Result<(), LogError> {
     let shown = dir.path().display();
     if clean {
         if dir.drop_write_ahead()? {
-            tracing::warn!(dir = %shown, "dropped a write-ahead file: the dir was stopped cleanly after it was written, by another program");
+            tracing::warn!(dir = %shown, "discarded a write-ahead file: another program shut this log dir down cleanly after it was written");
         }
         return Ok(());
     }

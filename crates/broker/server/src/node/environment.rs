@@ -67,7 +67,7 @@ impl Workers for Threads {
             for at in 1..count {
                 let thread = std::thread::Builder::new().name(format!("recovery-{at}"));
                 if let Err(error) = thread.spawn_scoped(scope, move || work(at)) {
-                    tracing::warn!(%error, "one thread less opens logs");
+                    tracing::warn!(%error, "failed to spawn a log recovery thread; continuing with fewer threads");
                     work(at);
                 }
             }

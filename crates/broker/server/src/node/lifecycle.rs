@@ -160,7 +160,7 @@ impl Lifecycle {
             Verdict::Wait => {}
             Verdict::Warn => tracing::warn!(why = %failure.message, "this node waits for its controller"),
             Verdict::GiveUp => {
-                self.broker.context.halt.set(format!("the node cannot join its cluster: {}", failure.message))
+                self.broker.context.halt.set(format!("the node failed to join the cluster: {}", failure.message))
             }
         }
     }
@@ -177,7 +177,8 @@ impl Lifecycle {
             }
             (_, Some(refusal)) => return Some(refusal.clone()),
             (ErrorCode::UnsupportedVersion, None) => {
-                "this version lacks a feature level of the cluster: see `thalweg cluster features`".to_owned()
+                "this version does not support one of the cluster's feature levels; see `thalweg cluster features`"
+                    .to_owned()
             }
             (_, None) => format!("the controller answers {}", code.name()),
         };
@@ -229,7 +230,7 @@ impl Lifecycle {
                 self.serve();
             }
             (Ok(Some(response)), ErrorCode::None) => {
-                tracing::info!(epoch = response.broker_epoch, "the controller has registered this broker");
+                tracing::info!(epoch = response.broker_epoch, "broker registered with the controller");
                 self.broker.context.epoch.store(response.broker_epoch, Ordering::Release);
                 self.stage = Stage::Known;
             }
@@ -239,7 +240,7 @@ impl Lifecycle {
             }
             (answer, code) => {
                 let why = answer.err().map(|refusal| refusal.message).unwrap_or_default();
-                tracing::error!(?code, %why, "the controller refuses this node");
+                tracing::error!(?code, %why, "the controller rejected this node's registration");
                 self.next = now.plus_millis(20 * RETRY_MS);
                 self.stage = Stage::New;
             }
@@ -289,7 +290,7 @@ impl Lifecycle {
             (_, ErrorCode::NotController | ErrorCode::RequestTimedOut) => self.next = now.plus_millis(RETRY_MS),
             (answer, code) => {
                 let why = answer.err().map(|refusal| refusal.message).unwrap_or_default();
-                tracing::error!(?code, %why, "the controller refused a heartbeat");
+                tracing::error!(?code, %why, "the controller rejected a heartbeat");
             }
         }
     }

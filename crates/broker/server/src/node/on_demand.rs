@@ -40,7 +40,7 @@ impl OnDemand {
         {
             match std::thread::Builder::new().name(name.clone()).spawn(body) {
                 Ok(thread) => *state = State::Running(thread),
-                Err(error) => broker.context.halt.set(format!("thread {name} cannot be started: {error}")),
+                Err(error) => broker.context.halt.set(format!("failed to start thread {name}: {error}")),
             }
         }
     }

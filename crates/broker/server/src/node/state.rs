@@ -39,7 +39,7 @@ fn of_node(broker: &Broker) -> String {
     };
     let (epoch, metadata) = (broker.context.epoch.load(Ordering::Acquire), broker.context.image().provenance().offset);
     format!(
-        "node {} of cluster {}: {health}, epoch {epoch}, metadata up to offset {metadata}",
+        "node {} of cluster {}: {health}, epoch {epoch}, metadata offset {metadata}",
         broker.context.node_id, broker.context.cluster_id
     )
 }
@@ -47,7 +47,7 @@ fn of_node(broker: &Broker) -> String {
 fn requests(broker: &Broker) -> String {
     let (memory, limit) = (&broker.request_memory, broker.context.config.request_memory_bytes);
     format!(
-        "connections: {}; memory of requests that arrive: {} of {limit} bytes, {} wait for some",
+        "connections: {}; incoming request memory: {} of {limit} bytes, {} waiting for memory",
         broker.context.metrics.connections.get(),
         memory.used(),
         memory.waiting(),
@@ -59,10 +59,7 @@ fn partitions(broker: &Broker) -> String {
     let offline = all.iter().filter(|view| view.is_offline).count();
     let uncommitted = all.iter().filter(|view| view.high_watermark < view.log_end).count();
     let topics = broker.context.image().topics().names().count();
-    format!(
-        "partitions: {}, of {topics} topics; offline: {offline}; with records that are not committed yet: {uncommitted}",
-        all.len()
-    )
+    format!("partitions: {} in {topics} topics; offline: {offline}; with uncommitted records: {uncommitted}", all.len())
 }
 
 fn log_dir(broker: &Broker, at: usize, handle: &LogDirHandle) -> String {
@@ -101,7 +98,7 @@ fn threads(folder: &Path) -> String {
         all.extend(thread(&stat));
     }
     all.sort();
-    format!("threads: {}", if all.is_empty() { "not told by this system".to_owned() } else { all.join(", ") })
+    format!("threads: {}", if all.is_empty() { "not available on this system".to_owned() } else { all.join(", ") })
 }
 
 /// `17 (loop-0) S 1 ..` as `loop-0 S`.

@@ -184,9 +184,7 @@ impl Node {
             priority::give_way();
             match tokio::runtime::Builder::new_current_thread().enable_all().build() {
                 Ok(runtime) => runtime.block_on(lag::run(Arc::clone(&broker.coordinators), ended)),
-                Err(error) => {
-                    broker.context.halt.set(format!("the sampler of the lag of groups cannot be started: {error}"))
-                }
+                Err(error) => broker.context.halt.set(format!("failed to start the group lag sampler: {error}")),
             }
         };
         let has_groups =
@@ -254,7 +252,7 @@ impl Node {
     pub(super) fn prepare_chores(&mut self) {
         let broker = Arc::clone(&self.broker);
         let body = self.each_tick(move |goes_on| {
-            let _vital = broker.context.halt.on_panic("the removal of deleted files");
+            let _vital = broker.context.halt.on_panic("the file deletion thread");
             remove_due(&broker, goes_on);
             TICK
         });
@@ -380,14 +378,14 @@ fn run_loop(
         tasks.spawn_local(async move {
             let is_open = accepting.wait_for(|accepting| *accepting).await.is_ok();
             if is_open && let Err(error) = acceptor.run(shutdown).await {
-                tracing::error!(%error, "a listener stopped accepting");
+                tracing::error!(%error, "a listener stopped accepting connections");
             }
         });
     }
     tasks.block_on(&runtime, async {
         for task in all {
             if let Err(error) = task.await {
-                broker.context.halt.set(format!("an event loop no longer serves one of the listeners: {error}"));
+                broker.context.halt.set(format!("an event loop stopped serving one of the listeners: {error}"));
             }
         }
     });

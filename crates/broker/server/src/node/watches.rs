@@ -105,9 +105,9 @@ fn watch(broker: &Broker, other: &BrokerRegistration, verdict: Arc<Verdict>) -> 
             return;
         }
         let Some(quorum) = quorum.upgrade() else { return };
-        tracing::warn!(broker = %node, "nothing listens where the broker was: it has gone");
+        tracing::warn!(broker = %node, "broker is no longer listening on its address; treating it as exited");
         if let Err(refusal) = quorum.fence_exited(node, epoch) {
-            tracing::error!(%refusal, "a broker that has gone cannot be fenced");
+            tracing::error!(%refusal, "failed to fence an exited broker");
         }
     };
     Some(broker.context.lanes.signs.watch(&Address { host: host.to_owned(), port }, Box::new(refused)))

@@ -137,7 +137,7 @@ impl Prompt {
 }
 
 fn failed(error: ReadlineError) -> Failure {
-    Failure::said(format!("the prompt cannot go on: {error}"))
+    Failure::said(format!("the interactive prompt failed: {error}"))
 }
 
 /// The words that may be completed.

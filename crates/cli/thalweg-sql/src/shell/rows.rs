@@ -37,7 +37,7 @@ impl<'a> Rows<'a> {
 
     pub(super) fn end(&mut self) -> Result<(), Failure> {
         if self.count == 0 {
-            cli_common::output::none(self.format, "there are no rows");
+            cli_common::output::none(self.format, "no rows");
         }
         Ok(self.show()?)
     }

@@ -181,12 +181,12 @@ async fn add(admin: &Admin, change: Change, permission: Permission) -> Result<()
         }
     }
     if acls.is_empty() {
-        return Err(Failure::said("none of this can be done to these resources: `thalweg acl roles` shows what can"));
+        return Err(Failure::said("none of these operations apply to these resources; see `thalweg acl roles`"));
     }
     let acls: Vec<Acl> = acls.into_iter().collect();
     admin.create_acls(&acls).await?;
     if acls.iter().any(Acl::is_for_no_host) {
-        eprintln!("thalweg: {host} is no address: brokers look no names up, so this holds for nobody");
+        eprintln!("thalweg: {host} is no address: brokers do not resolve host names, so this ACL matches no client");
     }
     match connection.output {
         Format::Json => output::json(&json!({ "added": acls.len() })),
@@ -196,7 +196,9 @@ async fn add(admin: &Admin, change: Change, permission: Permission) -> Result<()
 
 fn needs_some(resources: Vec<Named>) -> Result<Vec<Named>, Failure> {
     if resources.is_empty() {
-        return Err(Failure::said("on what? give --topic, --group, --transactional-id or --whole-cluster"));
+        return Err(Failure::said(
+            "no resource specified: use --topic, --group, --transactional-id or --whole-cluster",
+        ));
     }
     Ok(resources)
 }
@@ -223,7 +225,7 @@ async fn remove(
             let all = ResourceType::ALL.iter().map(|kind| Filter { kind: Some(*kind), ..of_user.clone() });
             let on: Vec<Filter> = if resources.is_empty() { all.collect() } else { resources.iter().map(on).collect() };
             for filter in on {
-                let kind = filter.kind.expect("each names a type");
+                let kind = filter.kind.expect("every filter has a resource type");
                 let operations = what.iter().flat_map(|rights| rights.on(kind));
                 filters.extend(operations.map(|operation| Filter { operation: Some(operation), ..filter.clone() }));
             }
@@ -236,7 +238,7 @@ async fn remove(
     match format {
         Format::Json => output::json(&json!({ "removed": removed.len() })),
         Format::Text if removed.is_empty() => {
-            output::none(format, "there was no such ACL: `thalweg acl list` shows those that there are");
+            output::none(format, "no matching ACL found; run `thalweg acl list` to see existing ACLs");
             Ok(())
         }
         Format::Text => removed.iter().try_for_each(|acl| output::line(format_args!("removed: {acl}"))),

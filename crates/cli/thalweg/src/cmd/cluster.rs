@@ -169,7 +169,7 @@ pub(crate) enum Cluster {
 
 /// Reads a release, or a level of metadata.version by its name.
 fn release(text: &str) -> Result<MetadataVersion, String> {
-    MetadataVersion::from_name(text).ok_or_else(|| "not a release of Kafka from 3.3 to 4.4".to_owned())
+    MetadataVersion::from_name(text).ok_or_else(|| "expected a Kafka release from 3.3 to 4.4".to_owned())
 }
 
 impl Cluster {
@@ -223,12 +223,12 @@ pub(crate) async fn run(command: Cluster) -> Result<(), Failure> {
 
 async fn unregister(admin: &Admin, broker: i32, format: Format) -> Result<(), Failure> {
     if admin.describe_cluster().await?.brokers.iter().any(|(node, is_fenced)| node.id == broker && !is_fenced) {
-        return Err(Failure::said(format!("broker {broker} still serves: drain it and stop it first")));
+        return Err(Failure::said(format!("broker {broker} is still active: drain and stop it first")));
     }
     admin.unregister_broker(broker).await?;
     match format {
         Format::Json => output::json(&json!({"broker": broker, "unregistered": true})),
-        Format::Text => output::line(format_args!("broker {broker} is no part of the cluster any more")),
+        Format::Text => output::line(format_args!("broker {broker} is not part of the cluster any more")),
     }
 }
 

@@ -79,7 +79,7 @@ fn broker(text: &str) -> Result<Broker, String> {
         id => id
             .parse()
             .map(|id| Broker(Some(id)))
-            .map_err(|_| format!("`{text}` is neither a broker's id nor `default`")),
+            .map_err(|_| format!("expected a broker ID or `default`, got `{text}`")),
     }
 }
 
@@ -93,7 +93,7 @@ impl Resource {
             self.client_metrics.clone().map(ConfigResource::ClientMetrics),
         ];
         named.into_iter().flatten().next().ok_or_else(|| {
-            Failure::said("whose configs? give --topic, --broker, --group, --broker-loggers or --client-metrics")
+            Failure::said("no resource specified: use --topic, --broker, --group, --broker-loggers or --client-metrics")
         })
     }
 }
@@ -120,7 +120,7 @@ pub(crate) async fn run(command: Config) -> Result<(), Failure> {
                 set.into_iter().map(|(name, set)| (name, Some(value(set)))).collect();
             changes.extend(unset.into_iter().map(|name| (name, None)));
             if changes.is_empty() {
-                return Err(Failure::said("nothing to change: give NAME=VALUE or --unset NAME"));
+                return Err(Failure::said("nothing to change: specify NAME=VALUE or --unset NAME"));
             }
             change(&admin, &resource, &changes).await?;
             match format {
@@ -168,7 +168,7 @@ async fn get(
         return Ok(());
     }
     if entries.is_empty() {
-        output::none(format, &format!("nothing is set for {resource}: --all shows what it inherits"));
+        output::none(format, &format!("no configs are set for {resource}; use --all to show inherited values"));
         return Ok(());
     }
     let rows: Vec<Vec<String>> = entries

@@ -101,7 +101,7 @@ pub(crate) fn run(command: &Demo) -> Result<(), Failure> {
     }
     match command.nodes.unwrap_or(if command.listen.is_some() { 1 } else { 3 }) {
         1 => run_one(command, &data.path),
-        2 => Err(Failure::said("two nodes cannot go on without one of them: take one, or three and more")),
+        2 => Err(Failure::said("a two-node cluster cannot survive a node failure: use one node, or three or more")),
         count => run_several(command, count, &data.path),
     }
 }
@@ -183,7 +183,7 @@ fn run_several(command: &Demo, count: i32, data: &Path) -> Result<(), Failure> {
     let bootstrap = nodes.bootstrap();
     line(format_args!("{count} nodes serve at {bootstrap}\n"))?;
     let plan = Plan { replicas: 3, ..plan(command, &bootstrap) };
-    let say = || tracing::info!("the demo's nodes run, each a process of its own");
+    let say = || tracing::info!("the demo nodes are running, each in its own process");
     let job = async {
         let (rides, killed) = nodes.survive(&plan).await?;
         let played = aside("demo", move || go_on(&plan, rides))?.await.map_err(nodes::broken)??;
@@ -273,11 +273,14 @@ impl Data {
                 Err(error) if error.kind() == std::io::ErrorKind::AlreadyExists => {}
                 Err(error) => {
                     let path = path.display();
-                    return Err(Failure::said(format!("cannot make {path}: {error}; name a folder with --data")));
+                    return Err(Failure::said(format!("cannot create {path}: {error}; specify a folder with --data")));
                 }
             }
         }
-        Err(Failure::said(format!("{} is full of folders of demos: name one with --data", folder.display())))
+        Err(Failure::said(format!(
+            "{} has too many demo directories; specify a directory with --data",
+            folder.display()
+        )))
     }
 }
 
@@ -286,7 +289,7 @@ impl Drop for Data {
         if self.ours
             && let Err(error) = std::fs::remove_dir_all(&self.path)
         {
-            eprintln!("thalweg: {} could not be removed: {error}", self.path.display());
+            eprintln!("thalweg: failed to remove {}: {error}", self.path.display());
         }
     }
 }
@@ -339,10 +342,9 @@ fn tell(
             format!("node {node} was killed after {after} rides: no partition paused for longer than {pause} ms"),
         )?;
     }
-    let read =
-        format!("verified {} records in {:.2} s: each as it was sent, in order", rides.records, rides.consume_seconds);
+    let read = format!("verified {} records in {:.2} s: all intact and in order", rides.records, rides.consume_seconds);
     say("read", if killed.is_some() { read + ", and nothing is lost" } else { read })?;
-    say("lag", format!("group {} has read half of them: {} are left", group.name, grouped(group.lag.unsigned_abs())))?;
+    say("lag", format!("group {} has read half of them: {} remaining", group.name, grouped(group.lag.unsigned_abs())))?;
     say(
         "rebalance",
         format!(
@@ -355,7 +357,7 @@ fn tell(
     say(
         "money",
         format!(
-            "moved in {} transactions, {} of them aborted halfway: readers of committed records always count the same sum",
+            "moved in {} transactions, {} of them aborted midway: read_committed consumers always see the same total",
             grouped(accounts.committed + accounts.aborted),
             grouped(accounts.aborted),
         ),

@@ -64,7 +64,7 @@ pub(crate) async fn run(command: Doctor) -> Result<(), Failure> {
         Ok(client) => findings.extend(cluster(&client, &bootstrap).await?),
         // Each address was told of above.
         Err(Failure::Said(why)) if findings.iter().any(|finding| finding.about.starts_with("address ")) => {
-            tracing::debug!(why, "no look at the cluster");
+            tracing::debug!(why, "skipping the cluster checks");
         }
         Err(failure) => return Err(failure),
     }
@@ -101,10 +101,10 @@ async fn clock(admin: &Admin) -> Result<Option<Finding>, Failure> {
         Finding::warning(
             format!("clock of node {}", quorum.leader_id),
             format!(
-                "it is {:.1} s {way} this machine's: times of records, lags and retention are off by that",
+                "it is {:.1} s {way} this machine's clock, which skews record timestamps, lag and retention",
                 apart.abs() as f64 / 1e3
             ),
-            "let both follow a time server, such as with chrony or systemd-timesyncd",
+            "synchronize both clocks with a time server, for example with chrony or systemd-timesyncd",
         )
     }))
 }
@@ -120,7 +120,7 @@ async fn disks(admin: &Admin) -> Result<Vec<Finding>, Failure> {
         for dir in admin.describe_log_dirs(node.id).await? {
             let about = format!("log dir {} of broker {}", dir.path, node.id);
             if let Some(error) = dir.error {
-                let cure = "look at the node's log and at the disk, mend it, and start the node again";
+                let cure = "check the node's log and the disk, fix the problem, and restart the node";
                 findings.push(Finding::error(about, format!("it is offline: {error}"), cure));
             } else if dir.total_bytes > 0 && (dir.usable_bytes as f64) < FREE_SHARE_MIN * dir.total_bytes as f64 {
                 findings.push(nearly_full(about, dir.usable_bytes.unsigned_abs(), dir.total_bytes.unsigned_abs()));
@@ -132,7 +132,8 @@ async fn disks(admin: &Admin) -> Result<Vec<Finding>, Failure> {
 
 fn nearly_full(about: String, free: u64, total: u64) -> Finding {
     let cause = format!("{} of {} are free, and a full disk stops its producers", size(free), size(total));
-    let cure = "`thalweg topic describe` shows which topics are large: `thalweg topic trim` them, lower their retention, or add a disk";
+    let cure = "find large topics with `thalweg topic describe`, then run `thalweg topic trim`, lower their retention, or \
+         add a disk";
     Finding::warning(about, cause, cure)
 }
 

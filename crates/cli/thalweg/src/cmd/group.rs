@@ -13,7 +13,7 @@ use client::Admin;
 use serde_json::json;
 use types::ErrorCode;
 
-const NO_GROUPS: &str = "there are no groups yet: `thalweg consume TOPIC --group NAME` begins one";
+const NO_GROUPS: &str = "no groups yet; create one with `thalweg consume TOPIC --group NAME`";
 
 #[derive(Subcommand)]
 pub(crate) enum Group {
@@ -92,7 +92,7 @@ const TYPES: [&str; 4] = ["classic", "consumer", "share", "streams"];
 /// The name that was meant, whatever its capitals are.
 pub(crate) fn one_of(known: &[&str], text: &str) -> Result<String, String> {
     let found = known.iter().find(|name| name.eq_ignore_ascii_case(text.trim()));
-    found.map(|name| (*name).to_owned()).ok_or_else(|| format!("not one of {}", known.join(", ")))
+    found.map(|name| (*name).to_owned()).ok_or_else(|| format!("expected one of {}", known.join(", ")))
 }
 
 fn state(text: &str) -> Result<String, String> {
@@ -158,7 +158,7 @@ async fn delete_offsets(admin: &Admin, group: &str, topics: &[reset::Topic], for
     let places: Vec<client::Place> = reset::partitions(admin, topics).await?.into_iter().collect();
     admin.delete_group_offsets(group, &places).await.map_err(|error| match error.code() {
         Some(ErrorCode::GroupSubscribedToTopic) => Failure::said(format_args!(
-            "members of group {group} read the topic: stop them first, or wait until their sessions end"
+            "group {group} has members subscribed to the topic: stop them first, or wait for their sessions to expire"
         )),
         _ => sentence(group, error),
     })?;
@@ -177,7 +177,9 @@ async fn delete_share_offsets(
 ) -> Result<(), Failure> {
     let Some(names) = topics.iter().map(reset::Topic::whole).collect::<Option<std::collections::BTreeSet<String>>>()
     else {
-        return Err(Failure::said(format_args!("{group} is a share group: it forgets whole topics, not partitions")));
+        return Err(Failure::said(format_args!(
+            "{group} is a share group: offsets can only be deleted for whole topics, not partitions"
+        )));
     };
     admin.delete_share_offsets(group, &names).await.map_err(|error| sentence(group, error))?;
     match format {
@@ -206,9 +208,9 @@ async fn delete(admin: &Admin, groups: &[String], lenient: bool, format: Format)
 fn sentence(group: &str, error: client::Error) -> Failure {
     match error.code() {
         Some(ErrorCode::GroupIdNotFound) => Failure::said(format_args!("there is no group {group}")),
-        Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => {
-            Failure::said(format_args!("group {group} has members: stop them first, or wait until their sessions end"))
-        }
+        Some(ErrorCode::NonEmptyGroup | ErrorCode::UnknownMemberId) => Failure::said(format_args!(
+            "group {group} has active members: stop them first, or wait for their sessions to expire"
+        )),
         _ => error.into(),
     }
 }

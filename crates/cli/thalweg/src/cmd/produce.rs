@@ -96,7 +96,7 @@ enum To {
 fn partition(text: &str) -> Result<To, String> {
     match text {
         "same" => Ok(To::Same),
-        number => number.parse().map(To::One).map_err(|_| "neither a partition's number nor `same`".to_owned()),
+        number => number.parse().map(To::One).map_err(|_| "expected a partition number or `same`".to_owned()),
     }
 }
 
@@ -111,7 +111,7 @@ pub(crate) async fn run(command: Produce) -> Result<(), Failure> {
         ));
     }
     if command.input == Input::Text && command.partition == Some(To::Same) {
-        return Err(Failure::said("only records of --input json know the partition that they have had"));
+        return Err(Failure::said("keeping each record's original partition requires --input json"));
     }
     let options = command.sending.options(BATCH_BYTES, command.connection.timeout())?;
     let client = command.connection.connect().await?;
@@ -146,7 +146,7 @@ async fn in_a_transaction(
     producer.begin()?;
     let sent = tokio::select! {
         sent = sending => sent,
-        () = endings.next() => Err(Failure::said("ended by a signal: nothing of the transaction is committed")),
+        () = endings.next() => Err(Failure::said("interrupted by a signal; the transaction was not committed")),
     };
     let committed = match &sent {
         Ok(()) => producer.commit().await.map_err(Failure::from),
@@ -155,10 +155,10 @@ async fn in_a_transaction(
     if committed.is_err() {
         let aborted = tokio::select! {
             aborted = producer.abort() => aborted.map_err(|error| error.to_string()),
-            () = endings.next() => Err("another signal came first".to_owned()),
+            () = endings.next() => Err("interrupted by another signal".to_owned()),
         };
         if let Err(error) = aborted {
-            tracing::warn!(%error, "the transaction cannot be aborted, and may be open until it times out");
+            tracing::warn!(%error, "failed to abort the transaction; it may stay open until it times out");
         }
     }
     committed
@@ -236,7 +236,7 @@ impl Lines<'_> {
             if line.trim_ascii().is_empty() {
                 continue;
             }
-            let wrong = |why| Failure::said(format!("line {} is not sent: {why}", self.number));
+            let wrong = |why| Failure::said(format!("line {} was not sent: {why}", self.number));
             let read = json::read(line).map_err(wrong)?;
             let (key, value) = (read.key.as_deref(), read.value.as_deref());
             let written = (self.encoder.key(key)?, self.encoder.value(value)?);

@@ -88,13 +88,13 @@ pub(crate) async fn run(command: QuotaCommand) -> Result<(), Failure> {
             let changes: BTreeMap<String, Option<f64>> =
                 set.chain(unset.into_iter().map(|name| (name, None))).collect();
             if changes.is_empty() {
-                return Err(Failure::said("nothing to change: give NAME=VALUE or --unset NAME"));
+                return Err(Failure::said("nothing to change: specify NAME=VALUE or --unset NAME"));
             }
             let entity = of.entity();
             admin.alter_quotas(&entity, &changes).await?;
             match format {
                 Format::Json => output::json(&json!({ "changed": changes.len() })),
-                Format::Text => output::line(format_args!("changed {} quotas of {}", changes.len(), shown(&entity))),
+                Format::Text => output::line(format_args!("changed {} quotas for {}", changes.len(), shown(&entity))),
             }
         }
     }
@@ -114,7 +114,7 @@ async fn list(admin: &Admin, format: Format) -> Result<(), Failure> {
         });
     }
     if quotas.is_empty() {
-        output::none(format, "nobody has a quota");
+        output::none(format, "no quotas are set");
         return Ok(());
     }
     let rows = quotas.iter().flat_map(|(entity, values)| {

@@ -189,7 +189,7 @@ pub(crate) async fn run(command: Schema) -> Result<(), Failure> {
             let count = changes.iter().filter(|change| matches!(change, Change::Register { .. })).count();
             let replies = LocalSet::new().run_until(async { Schemas::open(client).change_all(changes).await }).await;
             replies.into_iter().collect::<Result<Vec<_>, _>>().map_err(said)?;
-            line(format_args!("{count} schemas are imported"))
+            line(format_args!("imported {count} schemas"))
         }
     }
 }
@@ -208,7 +208,7 @@ fn list(state: &State, prefix: Option<String>, deleted: bool, format: Format) ->
     let subjects = state.subjects_json(&Selection { prefix, deleted, ..Selection::default() });
     let subjects: Vec<&str> = subjects.as_array().into_iter().flatten().filter_map(Value::as_str).collect();
     if subjects.is_empty() {
-        output::none(format, "there are no schemas");
+        output::none(format, "no schemas found");
     }
     for subject in subjects {
         let versions: Vec<_> = state.versions(subject).filter(|version| deleted || !version.is_deleted).collect();
@@ -232,7 +232,7 @@ fn check(state: &State, source: &Source) -> Result<(), Failure> {
     let conflict = state.conflict(&source.subject, None, &source.read()?, source.normalize).map_err(said)?;
     let level = state.level(Some(&source.subject)).name();
     match conflict {
-        None => line(format_args!("{} can take it ({level})", source.subject)),
+        None => line(format_args!("the schema is compatible with {} ({level})", source.subject)),
         Some(conflict) => {
             let reasons: Vec<String> = conflict.sentences();
             let number = conflict.version.version;

@@ -81,7 +81,10 @@ fn run_init(init: &Init) -> Result<(), Failure> {
     let bootstrap = files::bootstrap(&init.host);
     write(&dir.join(files::BOOTSTRAP), &format!("{bootstrap}\n"))?;
     make_user(&dir, &authority, &init.admin, &bootstrap)?;
-    line(format_args!("keep {} apart from the nodes: it makes users", dir.join(authority::KEY).display()))
+    line(format_args!(
+        "do not store {} on the nodes: this key signs user certificates",
+        dir.join(authority::KEY).display()
+    ))
 }
 
 fn make_user(dir: &Path, authority: &Authority, name: &str, bootstrap: &str) -> Result<(), Failure> {
@@ -103,7 +106,8 @@ fn user_name(text: &str) -> Result<String, String> {
     let is_taken = text.starts_with("node-") || text.starts_with("ca") && matches!(&text[2..], "" | "-key");
     match text.starts_with(|c: char| c.is_ascii_alphanumeric()) && text.chars().all(fits) && !is_taken {
         true if text != "ANONYMOUS" => Ok(text.to_owned()),
-        _ => Err("a user's name has letters, digits, `.`, `-`, `_` and `@`, and is neither ca nor a node's".to_owned()),
+        _ => Err("a user name may contain letters, digits, `.`, `-`, `_` and `@`, and cannot be ca or a node name"
+            .to_owned()),
     }
 }
 

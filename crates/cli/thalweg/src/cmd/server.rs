@@ -101,7 +101,7 @@ pub(crate) fn run(command: &Server) -> Result<(), Failure> {
     let source = command.config.as_ref().map_or("the configuration".to_owned(), |path| path.display().to_string());
     let config = check_config(&properties, &source, |warning| tracing::warn!("{warning}"))?;
     if command.config.is_none() && format_empty(&config)? {
-        tracing::info!(dir = %config.metadata_log_dir.display(), "formatted an empty data dir as a new cluster");
+        tracing::info!(dir = %config.metadata_log_dir.display(), "formatted an empty data directory as a new cluster");
     }
     let node = start(config)?;
     let children = children::start(&node, &command.log)?;
@@ -212,7 +212,7 @@ fn say_ready(bound: SocketAddr) -> Result<(), Failure> {
     notify(READY);
     match line(format_args!("ready {bound}")) {
         Err(Failure::ReaderGone) => {
-            tracing::warn!(%bound, "ready, and nobody reads the standard output");
+            tracing::warn!(%bound, "node is ready, but standard output is closed");
             Ok(())
         }
         said => said,
@@ -249,7 +249,7 @@ pub(crate) fn tell_state(node: &Node) {
 /// The result of `job`; `None` when a signal to end came first. At SIGQUIT `tell` says what is going on, and everything
 /// goes on. `job` begins when signals are heard.
 pub(crate) fn on_a_signal_or<T>(tell: impl Fn(), job: impl Future<Output = T>) -> Result<Option<T>, Failure> {
-    let cannot = |error: std::io::Error| Failure::said(format!("cannot wait for signals: {error}"));
+    let cannot = |error: std::io::Error| Failure::said(format!("failed to install signal handlers: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
     runtime.block_on(async {
         let mut endings = Endings::new()?;
@@ -268,7 +268,7 @@ pub(crate) fn on_a_signal_or<T>(tell: impl Fn(), job: impl Future<Output = T>) -
 /// From here on SIGQUIT does not end the process. A node that starts has no state to tell yet: its log says how far it
 /// is.
 fn survive_quit() -> Result<(), Failure> {
-    let cannot = |error: std::io::Error| Failure::said(format!("cannot wait for signals: {error}"));
+    let cannot = |error: std::io::Error| Failure::said(format!("failed to install signal handlers: {error}"));
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().map_err(cannot)?;
     // Tokio keeps the handler of a signal for as long as the process lives.
     runtime.block_on(async { signal(SignalKind::quit()).map(drop) }).map_err(cannot)

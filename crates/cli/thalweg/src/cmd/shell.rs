@@ -54,5 +54,5 @@ pub(crate) fn man(command: &Man) -> Result<(), Failure> {
     };
     let written = std::fs::create_dir_all(folder).and_then(|()| clap_mangen::generate_to(Root::command(), folder));
     written.map_err(|error| Failure::said(format!("cannot write to {}: {error}", folder.display())))?;
-    output::line(format_args!("the pages are in {}", folder.display()))
+    output::line(format_args!("wrote man pages to {}", folder.display()))
 }

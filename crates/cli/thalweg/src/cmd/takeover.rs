@@ -48,7 +48,9 @@ pub(crate) async fn run(command: Takeover) -> Result<(), Failure> {
     if command.check {
         return match format {
             Format::Json => output::json(&json!({"obstacles": []})),
-            Format::Text => output::line(format_args!("nothing stands in the way: `thalweg takeover` begins it")),
+            Format::Text => {
+                output::line(format_args!("all preflight checks passed; run `thalweg takeover` to start the migration"))
+            }
         };
     }
     loop {
@@ -85,7 +87,7 @@ fn refuse(obstacles: &[Obstacle], format: Format) -> Result<Failure, Failure> {
             }
         }
     }
-    Ok(Failure::said(format!("{} things stand in the way of a takeover; nothing was changed", obstacles.len())))
+    Ok(Failure::said(format!("{} preflight checks failed; nothing was changed", obstacles.len())))
 }
 
 fn instruct(next: &Member, wanted: Program, format: Format) -> Result<(), Failure> {
@@ -109,7 +111,7 @@ async fn until_replaced(admin: &Admin, node: i32, wanted: Program) -> Survey {
         match Survey::take(admin).await {
             Ok(survey) if survey.has(node, wanted) && survey.faults.is_empty() => return survey,
             Ok(_) => {}
-            Err(error) => tracing::debug!(%error, "the cluster cannot be looked at now"),
+            Err(error) => tracing::debug!(%error, "failed to inspect the cluster"),
         }
     }
 }

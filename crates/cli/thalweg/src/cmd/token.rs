@@ -63,7 +63,7 @@ pub(crate) enum Token {
 
 fn duration(text: &str) -> Result<i64, String> {
     let millis = parse_duration_millis(text).filter(|millis| *millis > 0);
-    millis.ok_or_else(|| "not a duration such as 12h".to_owned())
+    millis.ok_or_else(|| "expected a duration such as 12h".to_owned())
 }
 
 impl Token {
@@ -89,7 +89,7 @@ pub(crate) async fn run(command: Token) -> Result<(), Failure> {
             let until = format_millis(admin.renew_token(&find(&admin, &id).await?.hmac, period).await?);
             match format {
                 Format::Json => output::json(&json!({ "id": id, "expires": until })),
-                Format::Text => output::line(format_args!("token {id} is good until {until}")),
+                Format::Text => output::line(format_args!("token {id} is valid until {until}")),
             }
         }
         Token::End { id, .. } => {

@@ -338,7 +338,7 @@ async fn alter(
     format: Format,
 ) -> Result<(), Failure> {
     if partitions.is_none() && changes.is_empty() {
-        return Err(Failure::said("nothing to change: give --partitions, --config or --unset"));
+        return Err(Failure::said("nothing to change: specify --partitions, --config or --unset"));
     }
     if !changes.is_empty() {
         super::config::change(admin, &ConfigResource::Topic(topic.to_owned()), changes).await?;

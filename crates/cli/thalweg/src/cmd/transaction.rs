@@ -91,7 +91,7 @@ fn state(text: &str) -> Result<String, String> {
 }
 
 fn duration(text: &str) -> Result<i64, String> {
-    parse_duration_millis(text).ok_or_else(|| "not a duration such as 20m".to_owned())
+    parse_duration_millis(text).ok_or_else(|| "expected a duration such as 20m".to_owned())
 }
 
 impl Transaction {
@@ -184,9 +184,10 @@ async fn terminate(admin: &Admin, id: &str, format: Format) -> Result<(), Failur
     Producer::new(admin.client().clone(), options).await?;
     match format {
         Format::Json => output::json(&json!({"transactional_id": id, "terminated": true})),
-        Format::Text => {
-            output::line(format_args!("no transaction of {} is open, and its producer is fenced", output::plain(id)))
-        }
+        Format::Text => output::line(format_args!(
+            "transactional id {} has no open transaction, and its producer is fenced",
+            output::plain(id)
+        )),
     }
 }
 
@@ -202,7 +203,7 @@ async fn producers(admin: &Admin, topic: &str, partition: i32, format: Format) -
         });
     }
     if producers.is_empty() {
-        output::none(format, "the partition remembers no idempotent or transactional producer");
+        output::none(format, "the partition has no idempotent or transactional producer state");
         return Ok(());
     }
     let row = |one: &ProducerDescription| {
@@ -249,7 +250,7 @@ async fn hanging(
         &["TOPIC", "PARTITION", "PRODUCER", "EPOCH", "FIRST OFFSET", "LAST WRITE"],
         &found.iter().map(hanging_row).collect::<Vec<_>>(),
     )?;
-    if abort { output::line("aborted") } else { output::line("--abort ends them") }
+    if abort { output::line("aborted") } else { output::line("run with --abort to abort these transactions") }
 }
 
 fn hanging_as_json(one: &HangingTransaction, aborted: bool) -> Value {

@@ -29,7 +29,7 @@ pub(super) const TOOLS: &[(&str, &str)] = &[
     ("kafka-replica-verification", "`thalweg topic verify`"),
     ("kafka-server-start", "`thalweg server`"),
     ("kafka-server-stop", "a signal to the node: `kill PID`"),
-    ("kafka-share-consumer-perf-test", "no command here yet: Kafka's tool runs against Thalweg as it is"),
+    ("kafka-share-consumer-perf-test", "not available yet: Kafka's tool works with Thalweg unchanged"),
     ("kafka-share-groups", "`thalweg group`"),
     ("kafka-storage", "`thalweg storage`"),
     ("kafka-streams-application-reset", "`thalweg streams reset`"),
@@ -48,31 +48,31 @@ pub(super) fn tool(word: &str) -> Option<&'static str> {
     TOOLS.iter().find(|(tool, _)| *tool == name).map(|(_, ours)| *ours)
 }
 
-const NO_SETTINGS: &str =
-    "settings of TLS and the login stand in a file, --command-config FILE; everything else is an option of its own";
-const PATTERNS: &str = "a pattern stands where a name does: `thalweg consume 'rides.*'`";
+const NO_SETTINGS: &str = "put TLS and authentication settings in a file and pass --command-config FILE; other settings have their own \
+     options";
+const PATTERNS: &str = "pass the pattern in place of the topic name: `thalweg consume 'rides.*'`";
 const NO_ZOOKEEPER: &str =
     "Kafka has no ZooKeeper since 4.0: give a broker, `thalweg topic list --bootstrap HOST:PORT`";
-const SHOWN: &str = "`thalweg group describe` shows members, offsets and state at once";
+const SHOWN: &str = "`thalweg group describe` shows members, offsets and state together";
 const ENTITY: &str = "say whose: `thalweg config get --topic NAME`, or --broker ID, --group NAME, --broker-loggers ID";
-const HEALTH: &str = "`thalweg cluster health` tells of every partition that is not as it should be, and why";
+const HEALTH: &str = "`thalweg cluster health` lists every unhealthy partition and the cause";
 const SPLIT: &str = "`thalweg produce TOPIC --key-separator :` splits a line into key and value";
-const RIGHTS: &str = "`thalweg acl` says who may do what, and `thalweg quota` how much";
+const RIGHTS: &str = "`thalweg acl` manages permissions, and `thalweg quota` manages quotas";
 
 /// First word of the command, the wrong word, and what to do instead.
 pub(super) const TURNS: &[(&str, &str, &str)] = &[
     ("", "-C", "`thalweg consume TOPIC` reads records"),
-    ("", "-P", "`thalweg produce TOPIC` sends lines"),
-    ("", "-L", "`thalweg cluster describe` shows brokers, `thalweg topic describe` topics"),
-    ("", "-Q", "`thalweg topic offsets TOPIC --at TIME` looks offsets up"),
+    ("", "-P", "`thalweg produce TOPIC` sends each input line as a record"),
+    ("", "-L", "`thalweg cluster describe` shows brokers; `thalweg topic describe` shows topics"),
+    ("", "-Q", "`thalweg topic offsets TOPIC --at TIME` looks up offsets"),
     ("", "-G", "`thalweg consume TOPIC --group NAME` reads as a member of a group"),
     ("", "user", RIGHTS),
-    ("", "profile", "clusters have names in ~/.config/thalweg/clusters: `thalweg topic list --cluster NAME`"),
-    ("", "debug", "`thalweg doctor` looks for what is wrong"),
+    ("", "profile", "named clusters are defined in ~/.config/thalweg/clusters: `thalweg topic list --cluster NAME`"),
+    ("", "debug", "`thalweg doctor` diagnoses problems"),
     ("", "start", "`thalweg server` runs a node"),
     ("", "list", "`thalweg topic list`, `thalweg group list` or `thalweg transaction list`"),
     ("topic", "consume", "`thalweg consume TOPIC` reads records"),
-    ("topic", "produce", "`thalweg produce TOPIC` sends lines"),
+    ("topic", "produce", "`thalweg produce TOPIC` sends each input line as a record"),
     ("topic", "analyze", "`thalweg topic describe` shows offsets, sizes and rates"),
     ("topic", "--zookeeper", NO_ZOOKEEPER),
     ("topic", "--under-replicated-partitions", HEALTH),
@@ -80,11 +80,15 @@ pub(super) const TURNS: &[(&str, &str, &str)] = &[
     ("topic", "--under-min-isr-partitions", HEALTH),
     ("topic", "--at-min-isr-partitions", HEALTH),
     ("topic", "--offset-json-file", "`thalweg topic trim TOPIC --partition N --before OFFSET` needs no file"),
-    ("consume", "--output end", "-o is the form of the output; `thalweg consume TOPIC --from end` says where to begin"),
-    ("consume", "--output beginning", "-o is the form of the output, and reading begins at the beginning anyway"),
-    ("consume", "--output start", "-o is the form of the output, and reading begins at the start anyway"),
+    (
+        "consume",
+        "--output end",
+        "-o sets the output format; use `thalweg consume TOPIC --from end` to set the start position",
+    ),
+    ("consume", "--output beginning", "-o sets the output format; consuming starts at the beginning by default"),
+    ("consume", "--output start", "-o sets the output format; consuming starts at the beginning by default"),
     ("consume", "-c", "`thalweg consume TOPIC --count 5` stops after five records"),
-    ("consume", "-e", "it is left out: reading ends at the end, and --follow goes on"),
+    ("consume", "-e", "omit this option: consuming stops at the end unless you pass --follow"),
     ("consume", "-G", "`thalweg consume TOPIC --group NAME`"),
     ("consume", "-J", "`thalweg consume TOPIC --output json`"),
     ("consume", "-K", "`thalweg consume TOPIC --print-key --key-separator :`"),
@@ -92,12 +96,8 @@ pub(super) const TURNS: &[(&str, &str, &str)] = &[
     ("consume", "--regex", PATTERNS),
     ("consume", "--include", PATTERNS),
     ("consume", "--whitelist", PATTERNS),
-    ("consume", "--property", "`thalweg consume TOPIC --print-key --print-headers`, or a --format of your own"),
-    (
-        "consume",
-        "--formatter-property",
-        "`thalweg consume TOPIC --print-key --print-headers`, or a --format of your own",
-    ),
+    ("consume", "--property", "`thalweg consume TOPIC --print-key --print-headers`, or a custom --format"),
+    ("consume", "--formatter-property", "`thalweg consume TOPIC --print-key --print-headers`, or a custom --format"),
     (
         "consume",
         "--formatter",
@@ -107,14 +107,14 @@ pub(super) const TURNS: &[(&str, &str, &str)] = &[
     ("consume", "--consumer-property", NO_SETTINGS),
     ("consume", "--command-property", NO_SETTINGS),
     ("produce", "-K", SPLIT),
-    ("produce", "-l", "it is left out: every line is a record"),
+    ("produce", "-l", "omit this option: every line is a record"),
     ("produce", "--property", SPLIT),
     ("produce", "--reader-property", SPLIT),
     ("produce", "--request-required-acks", "`thalweg produce TOPIC --acks all`"),
     ("produce", "--compression-codec", "`thalweg produce TOPIC --compression zstd`"),
     ("produce", "--producer-property", NO_SETTINGS),
     ("produce", "--command-property", NO_SETTINGS),
-    ("group", "--all-groups", "`thalweg group describe` without a name describes all"),
+    ("group", "--all-groups", "`thalweg group describe` without a name describes all groups"),
     ("group", "--members", SHOWN),
     ("group", "--offsets", SHOWN),
     ("group", "--state", SHOWN),
@@ -128,9 +128,9 @@ pub(super) const TURNS: &[(&str, &str, &str)] = &[
     ("cluster", "quotas", RIGHTS),
     ("cluster", "maintenance", "`thalweg cluster drain BROKER` moves all replicas off a broker"),
     ("cluster", "partitions", "`thalweg cluster move`, `thalweg cluster balance` and `thalweg cluster elect`"),
-    ("bench", "-1", "it is left out: records are sent as fast as they go"),
+    ("bench", "-1", "omit this option: records are sent unthrottled by default"),
     ("bench", "--producer-props", "`thalweg bench produce TOPIC --acks all --linger 5 --batch-size 16384`"),
-    ("bench", "--payload-file", "`thalweg produce TOPIC FILE` sends lines of your own"),
+    ("bench", "--payload-file", "`thalweg produce TOPIC FILE` sends the lines of a file"),
     ("server", "--override", "`thalweg server --set NAME=VALUE`"),
 ];
 

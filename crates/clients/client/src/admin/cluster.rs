@@ -232,7 +232,7 @@ impl Admin {
         downgrade: bool,
         validate_only: bool,
     ) -> Result<(), Error> {
-        let what = "cannot change the features";
+        let what = "cannot update the features";
         let update = |(name, level): (&String, &i16)| FeatureUpdateKey {
             feature: Cow::Owned(name.clone()),
             max_version_level: *level,
@@ -398,7 +398,7 @@ impl Admin {
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
         let result = response.topics.first().and_then(|topic| topic.partitions.first());
-        let result = result.ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+        let result = result.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
         Error::check(&*what, result.error_code, result.error_message.as_deref())?;
         let producers = result.active_producers.iter().map(|producer| ProducerDescription {
             producer_id: producer.producer_id,
@@ -429,7 +429,7 @@ impl Admin {
             let response = frame.decode()?;
             Error::check(what, response.error_code, response.error_message.as_deref())?;
             let quorum = response.topics.first().and_then(|topic| topic.partitions.first());
-            let quorum = quorum.ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+            let quorum = quorum.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
             Error::check(what, quorum.error_code, quorum.error_message.as_deref())?;
             Ok(QuorumDescription {
                 leader_id: quorum.leader_id,

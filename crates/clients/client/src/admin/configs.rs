@@ -165,7 +165,7 @@ impl Admin {
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
         let result = response.results.into_iter().next();
-        let result = result.ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+        let result = result.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
         Error::check(&*what, result.error_code, result.error_message.as_deref())?;
         let mut entries: Vec<_> = result.configs.into_iter().map(entry).collect();
         entries.sort_by(|a, b| a.name.cmp(&b.name));
@@ -181,7 +181,7 @@ impl Admin {
         resource: &ConfigResource,
         changes: &BTreeMap<String, Option<String>>,
     ) -> Result<(), Error> {
-        let what = format!("cannot change the configs of {resource}");
+        let what = format!("cannot alter the configs of {resource}");
         let attempt = async || {
             let channel = match resource {
                 ConfigResource::Broker(Some(_)) | ConfigResource::BrokerLoggers(_) => {
@@ -223,8 +223,7 @@ impl Admin {
             IncrementalAlterConfigsRequest { resources: vec![altered], ..IncrementalAlterConfigsRequest::default() };
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
-        let result =
-            response.responses.first().ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+        let result = response.responses.first().ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
         Error::check(what, result.error_code, result.error_message.as_deref())
     }
 
@@ -240,8 +239,11 @@ impl Admin {
         for entry in self.describe_configs(resource).await? {
             if entry.source.is_own(resource) {
                 if entry.sensitive && !changes.contains_key(&entry.name) {
-                    let secret =
-                        format!("{what}: this broker wants all of them at once and does not tell {}", entry.name);
+                    let secret = format!(
+                        "{what}: this broker only supports replacing all configs and does not return the \
+                             sensitive value {}",
+                        entry.name
+                    );
                     return Err(Error::Invalid(secret));
                 }
                 configs.insert(entry.name, entry.value);
@@ -268,8 +270,7 @@ impl Admin {
         let request = AlterConfigsRequest { resources: vec![altered], ..AlterConfigsRequest::default() };
         let frame = self.client.send(channel, &request).await?;
         let response = frame.decode()?;
-        let result =
-            response.responses.first().ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+        let result = response.responses.first().ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
         Error::check(what, result.error_code, result.error_message.as_deref())
     }
 

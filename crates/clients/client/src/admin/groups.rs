@@ -275,8 +275,7 @@ impl Admin {
             let (channel, _) = self.coordinator(group).await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            let result =
-                response.results.first().ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+            let result = response.results.first().ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
             Error::check(&*what, result.error_code, result.error_message.as_deref())
         };
         self.client.with_retries(&what, attempt).await

@@ -29,7 +29,7 @@ impl Fault {
         Fault {
             about: "controllers".to_owned(),
             why: "no majority of them is reached, so the state of brokers and partitions may be out of date".to_owned(),
-            cure: "start them; the log of each node names those that it cannot reach".to_owned(),
+            cure: "start the controllers; each node's log lists the controllers it cannot reach".to_owned(),
         }
     }
 }
@@ -61,8 +61,11 @@ impl Admin {
             cluster.brokers.iter().filter(|(_, is_fenced)| !is_fenced).map(|(node, _)| node.id).collect();
         let fenced = cluster.brokers.iter().filter(|(_, is_fenced)| *is_fenced).map(|(node, _)| Fault {
             about: format!("broker {}", node.id),
-            why: format!("{} does not answer, or is stopped", node.address()),
-            cure: format!("start it; when it is gone for good, `thalweg cluster drain {} --execute`", node.id),
+            why: format!("{} is unresponsive or stopped", node.address()),
+            cure: format!(
+                "start the broker; if it is gone permanently, run `thalweg cluster drain {} --execute`",
+                node.id
+            ),
         });
         let mut faults: Vec<Fault> = fenced.collect();
         let quorum = match tokio::time::timeout(QUORUM_WAIT, self.describe_quorum()).await {
@@ -92,8 +95,7 @@ impl Admin {
 
 fn lagging(quorum: &QuorumDescription) -> Vec<Fault> {
     let fault = |about: String, why: String| {
-        let cure =
-            "look at the controllers' logs, and at the network between them: `thalweg cluster quorum`".to_owned();
+        let cure = "check the controllers' logs and the network between them: `thalweg cluster quorum`".to_owned();
         Fault { about, why, cure }
     };
     if quorum.leader_id < 0 {
@@ -103,8 +105,8 @@ fn lagging(quorum: &QuorumDescription) -> Vec<Fault> {
     let behind = quorum.voters.iter().filter(|voter| newest - voter.last_caught_up_ms > LAG_MAX_MS);
     let told = behind.map(|voter| {
         let why = match voter.last_caught_up_ms {
-            ..=0 => "is not heard of".to_owned(),
-            at => format!("has not had all metadata for {} s", (newest - at) / 1_000),
+            ..=0 => "has not been seen to catch up with the metadata log".to_owned(),
+            at => format!("has lagged behind the metadata log for {} s", (newest - at) / 1_000),
         };
         fault(format!("controller {}", voter.node_id), why)
     });
@@ -142,10 +144,14 @@ fn why_leaderless(topic: &str, partition: &PartitionMetadata, serving: &BTreeSet
     } else {
         (format!("only {} has all records, and does not serve them", list(&partition.isr)), partition.isr.clone())
     };
-    let elect =
-        format!("`thalweg cluster elect --topic {topic} --unclean` lets another one lead, and records may be lost");
-    let cure =
-        if awaited.is_empty() { elect } else { format!("start broker {}; when it is lost, {elect}", list(&awaited)) };
+    let elect = format!(
+        "`thalweg cluster elect --topic {topic} --unclean` elects another one as leader, which may lose records"
+    );
+    let cure = if awaited.is_empty() {
+        elect
+    } else {
+        format!("start broker {}; if it is permanently lost, {elect}", list(&awaited))
+    };
     (format!("has no leader: {why}"), cure)
 }
 

@@ -114,7 +114,7 @@ impl Admin {
             topics: by_topic(moves.iter().map(partition)).into_iter().map(topic).collect(),
             ..AlterPartitionReassignmentsRequest::default()
         };
-        let what = "cannot move partitions";
+        let what = "cannot reassign partitions";
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
@@ -123,7 +123,7 @@ impl Admin {
             let mut refused = Vec::new();
             for topic in &response.responses {
                 for result in &topic.partitions {
-                    let about = format!("cannot move {}-{}", topic.name, result.partition_index);
+                    let about = format!("cannot reassign {}-{}", topic.name, result.partition_index);
                     if let Err(error) = Error::check(&*about, result.error_code, result.error_message.as_deref()) {
                         let topic = topic.name.to_string();
                         refused.push(Refused { topic, partition: result.partition_index, error });
@@ -145,7 +145,7 @@ impl Admin {
             topics: None,
             ..ListPartitionReassignmentsRequest::default()
         };
-        let what = "cannot list the partitions that are being moved";
+        let what = "cannot list partition reassignments";
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;

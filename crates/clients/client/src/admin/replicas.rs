@@ -113,7 +113,7 @@ impl Admin {
             let response = frame.decode()?;
             Error::check(&*what, response.error_code, None)?;
             let data = response.responses.first().and_then(|topic| topic.partitions.first());
-            let data = data.ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+            let data = data.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
             match ErrorCode::from_code(data.error_code) {
                 // A follower that has less has no such offset yet.
                 Some(ErrorCode::OffsetOutOfRange | ErrorCode::OffsetNotAvailable) => return Ok(Vec::new()),

@@ -63,7 +63,7 @@ impl Admin {
             };
             Ok(names.iter().map(of).collect())
         };
-        self.client.with_retries("cannot ask for rights", attempt).await
+        self.client.with_retries("cannot describe authorized operations", attempt).await
     }
 
     /// The rights of this client on the cluster.
@@ -76,10 +76,14 @@ impl Admin {
         let attempt = async || {
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
             let response = frame.decode()?;
-            Error::check("cannot ask for rights", response.error_code, response.error_message.as_deref())?;
+            Error::check(
+                "cannot describe authorized operations",
+                response.error_code,
+                response.error_message.as_deref(),
+            )?;
             Ok(Rights(response.cluster_authorized_operations))
         };
-        self.client.with_retries("cannot ask for rights", attempt).await
+        self.client.with_retries("cannot describe authorized operations", attempt).await
     }
 
     /// The users whose passwords the cluster keeps, each with the mechanisms by which he can log in (KIP-554).
@@ -123,7 +127,7 @@ impl Admin {
             permission_type: asked.permission_type,
             ..DescribeAclsRequest::default()
         };
-        let what = "cannot show ACLs";
+        let what = "cannot describe ACLs";
         let attempt = async || {
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
             let response = frame.decode()?;
@@ -174,7 +178,7 @@ impl Admin {
         };
         let request =
             CreateAclsRequest { creations: acls.iter().map(creation).collect(), ..CreateAclsRequest::default() };
-        let what = "cannot add the ACL";
+        let what = "cannot create the ACL";
         let attempt = async || {
             let frame = self.client.send(&self.client.controller_channel().await?, &request).await?;
             let response = frame.decode()?;
@@ -190,7 +194,7 @@ impl Admin {
     /// When the broker refuses.
     pub async fn delete_acls(&self, filter: &Filter) -> Result<Vec<Acl>, Error> {
         let request = DeleteAclsRequest { filters: vec![deletion(filter)], ..DeleteAclsRequest::default() };
-        let what = "cannot remove ACLs";
+        let what = "cannot delete ACLs";
         let attempt = async || {
             let frame = self.client.send(&self.client.controller_channel().await?, &request).await?;
             let response = frame.decode()?;
@@ -212,7 +216,7 @@ impl Admin {
     /// # Errors
     /// When the broker refuses.
     pub async fn quotas(&self) -> Result<Vec<(QuotaEntity, BTreeMap<String, f64>)>, Error> {
-        let what = "cannot show quotas";
+        let what = "cannot describe quotas";
         let attempt = async || {
             let request = DescribeClientQuotasRequest::default();
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
@@ -255,7 +259,7 @@ impl Admin {
             ..quota::EntryData::default()
         };
         let request = AlterClientQuotasRequest { entries: vec![entry], ..AlterClientQuotasRequest::default() };
-        let what = "cannot change the quota";
+        let what = "cannot alter the quota";
         let attempt = async || {
             let frame = self.client.send(&self.client.controller_channel().await?, &request).await?;
             let response = frame.decode()?;

@@ -67,7 +67,7 @@ impl Admin {
         // Not tried again: a lost answer may belong to a token that was made.
         let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
         let made = frame.decode()?;
-        Error::check("cannot make a delegation token", made.error_code, None)?;
+        Error::check("cannot create a delegation token", made.error_code, None)?;
         Ok(DelegationToken {
             id: made.token_id.into_owned(),
             hmac: made.hmac.into_owned(),
@@ -94,7 +94,7 @@ impl Admin {
             owners: owners.map(|owners| owners.iter().map(owner).collect()),
             ..DescribeDelegationTokenRequest::default()
         };
-        let what = "cannot show delegation tokens";
+        let what = "cannot describe delegation tokens";
         let attempt = async || {
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
             let response = frame.decode()?;
@@ -143,7 +143,7 @@ impl Admin {
             expiry_time_period_ms: -1,
             ..ExpireDelegationTokenRequest::default()
         };
-        let what = "cannot end the delegation token";
+        let what = "cannot expire the delegation token";
         let attempt = async || {
             let frame = self.client.send(&self.client.any_channel().await?, &request).await?;
             Error::check(what, frame.decode()?.error_code, None)

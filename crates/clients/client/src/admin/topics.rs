@@ -74,8 +74,7 @@ impl Admin {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            let result =
-                response.topics.first().ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+            let result = response.topics.first().ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
             Error::check(&*what, result.error_code, result.error_message.as_deref())?;
             Ok(CreatedTopic {
                 id: result.topic_id,
@@ -105,8 +104,7 @@ impl Admin {
             }
             let frame = channel.send(&request, version).await?;
             let response = frame.decode()?;
-            let result =
-                response.responses.first().ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+            let result = response.responses.first().ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
             Error::check(&*what, result.error_code, result.error_message.as_deref())
         };
         let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
@@ -143,13 +141,12 @@ impl Admin {
             validate_only,
             ..CreatePartitionsRequest::default()
         };
-        let what = format!("cannot give topic {name} {count} partitions");
+        let what = format!("cannot increase topic {name} to {count} partitions");
         let attempt = async || {
             let channel = self.client.controller_channel().await?;
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
-            let result =
-                response.results.first().ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+            let result = response.results.first().ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
             Error::check(&*what, result.error_code, result.error_message.as_deref())
         };
         let unknown = |error: &Error| error.code() == Some(types::ErrorCode::UnknownTopicOrPartition);
@@ -178,7 +175,7 @@ impl Admin {
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             let result = response.topics.first().and_then(|topic| topic.partitions.first());
-            let result = result.ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+            let result = result.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
             Error::check(&*what, result.error_code, None)?;
             Ok(result.low_watermark)
         };

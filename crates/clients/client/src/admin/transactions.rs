@@ -77,7 +77,9 @@ impl Admin {
                 let response = frame.decode()?;
                 Error::check(&*what, response.error_code, None)?;
                 if let Some(unknown) = response.unknown_state_filters.first() {
-                    return Err(Error::Invalid(format!("broker {node} knows no state {unknown}")));
+                    return Err(Error::Invalid(format!(
+                        "broker {node} does not recognize the transaction state {unknown}"
+                    )));
                 }
                 let listed = response.transaction_states.into_iter().map(|listed| ListedTransaction {
                     id: listed.transactional_id.into_owned(),
@@ -109,7 +111,7 @@ impl Admin {
             let frame = self.client.send(&channel, &request).await?;
             let response = frame.decode()?;
             let state = response.transaction_states.into_iter().next();
-            let state = state.ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+            let state = state.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
             Error::check(&*what, state.error_code, None)?;
             let of_topic = |topic: &protocol::messages::describe_transactions_response::TopicData<'_>| {
                 topic.partitions.iter().map(|partition| (topic.topic.to_string(), *partition)).collect::<Vec<_>>()
@@ -204,7 +206,7 @@ impl Admin {
             let response = frame.decode()?;
             let topics = response.markers.iter().flat_map(|marker| &marker.topics);
             let result = topics.flat_map(|topic| &topic.partitions).next();
-            let result = result.ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+            let result = result.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
             Error::check(&*what, result.error_code, None)
         };
         self.client.ask_leader(&what, topic, *partition, ask).await

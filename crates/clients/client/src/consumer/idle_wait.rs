@@ -74,7 +74,7 @@ pub(crate) async fn ask(client: Client, group: Group) {
         match answer.and_then(|frame| news(&frame, &ids, isolation)) {
             Ok(ends) => client.quiet().tell(group, &ends),
             Err(error) => {
-                tracing::debug!(%error, "the consumers of node {node} ask by themselves");
+                tracing::debug!(%error, "shared fetch from node {node} failed; consumers will fetch individually");
                 client.quiet().tell_all(group);
             }
         }

@@ -185,7 +185,7 @@ impl Membership {
                     Ok(false)
                 }
                 _ if error.is_retriable() => {
-                    tracing::debug!(%error, "a heartbeat is sent again");
+                    tracing::debug!(%error, "heartbeat failed; retrying");
                     self.coordinator = None;
                     self.heartbeat_at = Instant::now() + BACKOFF;
                     Ok(true)
@@ -265,7 +265,7 @@ impl Membership {
         if !error.is_retriable() || begun.elapsed() > self.client.options().api_timeout {
             return Err(error);
         }
-        tracing::debug!(%error, "the group is joined again");
+        tracing::debug!(%error, "the group is being rejoined");
         tokio::time::sleep(BACKOFF).await;
         Ok(())
     }
@@ -343,7 +343,7 @@ impl Membership {
             return Ok(Assignment::default());
         }
         let assigned = embedded::assignment(&response.assignment).map_err(|error| {
-            Error::Invalid(format!("{}: its leader's assignment is damaged: {error}", self.what("join")))
+            Error::Invalid(format!("{}: the group leader's assignment is damaged: {error}", self.what("join")))
         })?;
         let partitions = assigned.assigned_partitions.into_iter().map(|of| (of.topic.into_owned(), of.partitions));
         let user_data = assigned.user_data.map(Cow::into_owned).unwrap_or_default();

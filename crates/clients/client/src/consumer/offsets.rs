@@ -35,7 +35,7 @@ impl Client {
             let frame = self.send(&channel, &request).await?;
             let response = frame.decode()?;
             let result = response.topics.first().and_then(|topic| topic.partitions.first());
-            let result = result.ok_or_else(|| Error::Invalid(format!("{what}: the answer is empty")))?;
+            let result = result.ok_or_else(|| Error::Invalid(format!("{what}: empty response")))?;
             Error::check(&*what, result.error_code, None)?;
             Ok((result.offset, result.timestamp))
         };
@@ -62,7 +62,9 @@ impl Client {
             places.sort_unstable();
             match self.ask_offsets(node, &places, timestamp, isolation).await {
                 Ok(offsets) => found.extend(offsets),
-                Err(error) if error.is_retriable() => tracing::debug!(%error, "offsets are asked for one by one"),
+                Err(error) if error.is_retriable() => {
+                    tracing::debug!(%error, "batched offset lookup failed; retrying per partition")
+                }
                 Err(error) => return Err(error),
             }
         }

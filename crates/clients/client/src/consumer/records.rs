@@ -51,7 +51,8 @@ impl PartitionRecords {
         let whole = fetched.bytes.len() - rest.len();
         if whole == 0 && !rest.is_empty() {
             // Since KIP-74 the first batch is always whole, so these bytes are something else.
-            let reason = BatchHeader::parse(rest).err().map_or("it is cut off".to_owned(), |error| error.to_string());
+            let reason =
+                BatchHeader::parse(rest).err().map_or("the batch is cut off".to_owned(), |error| error.to_string());
             return Err(corrupt(fetched.key, fetched.position, reason));
         }
         let body = fetched.frame.body().as_ptr() as usize;

@@ -159,7 +159,7 @@ impl StreamsMembership {
                 Ok(self.epoch == epoch && self.assigned == self.owned && !self.has_missed_answer)
             }
             Err(error) if error.is_retriable() => {
-                tracing::debug!(%error, "a heartbeat is sent again");
+                tracing::debug!(%error, "heartbeat failed; retrying");
                 self.heartbeat_at = Instant::now() + BACKOFF;
                 Ok(true)
             }

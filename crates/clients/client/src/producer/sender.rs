@@ -217,7 +217,7 @@ impl Sender {
         });
         known.in_flight += 1;
         if known.requests.send(batches).await.is_err() {
-            tracing::error!(node, "the producer's worker for a broker has ended");
+            tracing::error!(node, "the producer's sender task for a broker exited");
         }
         true
     }
@@ -249,9 +249,9 @@ impl Sender {
     }
 
     fn judge(&mut self, sent: Addressed, answer: Option<&PartitionProduceResponse<'_>>) {
-        let what = || format!("cannot append to {}-{}", sent.topic, sent.partition);
+        let what = || format!("cannot produce to {}-{}", sent.topic, sent.partition);
         let Some(answer) = answer else {
-            let error = Error::Invalid(format!("{}: the broker's answer lacks it", what()));
+            let error = Error::Invalid(format!("{}: the response does not include the partition", what()));
             return self.retry_or_fail(vec![sent], &error);
         };
         let mut accumulator = self.shared.accumulator.lock();
@@ -266,7 +266,8 @@ impl Sender {
                 if accumulator.may_have_overtaken(&sent.topic, sent.partition, &sent.batch) =>
             {
                 drop(accumulator);
-                let error = Error::broker(what(), answer.error_code, Some("an earlier batch is not there yet"));
+                let error =
+                    Error::broker(what(), answer.error_code, Some("an earlier batch has not been appended yet"));
                 self.settle(vec![sent], &error, true);
             }
             _ => {
@@ -298,7 +299,7 @@ impl Sender {
             self.client.forget_topic(&sent.topic);
             let mut accumulator = self.shared.accumulator.lock();
             if is_retriable && in_time && accumulator.broken().is_none() {
-                tracing::debug!(%error, "a batch for {}-{} is sent again", sent.topic, sent.partition);
+                tracing::debug!(%error, "retrying a batch for {}-{}", sent.topic, sent.partition);
                 accumulator.put_back(&sent.topic, sent.partition, sent.batch, now + BACKOFF);
             } else {
                 accumulator.fail(&sent.topic, sent.partition, &sent.batch, error.clone());

@@ -112,7 +112,7 @@ impl Transactions {
     pub(super) fn begin(&self) -> Result<(), Error> {
         let mut state = self.state.lock();
         if state.is_open {
-            return Err(Error::Invalid("a transaction is open: commit or abort it first".to_owned()));
+            return Err(Error::Invalid("a transaction is already open: commit or abort it first".to_owned()));
         }
         state.is_open = true;
         Ok(())

@@ -61,7 +61,7 @@ struct Group<K, V, A> {
 
 const AGGREGATE: &str = "COGROUPKSTREAM-AGGREGATE-";
 
-const STARTED: &str = "an aggregation begins with the aggregate of no value";
+const STARTED: &str = "an aggregation starts from its initial value";
 
 impl<K: Key, V: Value> KGroupedStream<K, V> {
     /// Begins an aggregate of several streams; this one's values are put to it by `add`.

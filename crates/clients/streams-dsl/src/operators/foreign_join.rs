@@ -195,7 +195,7 @@ impl Subscription<'_> {
     }
 
     fn decode(bytes: &[u8]) -> Result<Subscription<'_>, Undecodable> {
-        let damaged = || Undecodable("a subscription to a foreign key is damaged or of another version".to_owned());
+        let damaged = || Undecodable("a foreign-key subscription is corrupt or has an unsupported version".to_owned());
         let ([version, instruction], rest) = bytes.split_first_chunk().ok_or_else(damaged)?;
         let instruction = match (version & !NO_HASH, instruction) {
             (VERSION, 0) => Instruction::Leave,
@@ -309,7 +309,7 @@ impl<K, F> Subscriptions<K, F> {
 
     fn prefix(&self, key: &F) -> Vec<u8> {
         let key = encoded(&self.keys, key);
-        [&u32::try_from(key.len()).expect("a key is below 4 GiB").to_be_bytes()[..], &key].concat()
+        [&u32::try_from(key.len()).expect("a key is smaller than 4 GiB").to_be_bytes()[..], &key].concat()
     }
 }
 

@@ -433,7 +433,8 @@ fn encode_change<V: Datum>(new: Option<&V>, old: Option<&V>, bytes: &mut Vec<u8>
 }
 
 fn decode_change<V: Datum>(bytes: &[u8]) -> Result<(Option<V>, Option<V>), Undecodable> {
-    let unknown = || Undecodable("a regrouped row ends with 0, 1 or 2, and has a length that fits".to_owned());
+    let unknown =
+        || Undecodable("invalid regrouped row: expected a final byte of 0, 1 or 2 and a valid length".to_owned());
     let (kind, rows) = bytes.split_last().ok_or_else(unknown)?;
     match kind {
         0 => Ok((None, Some(V::decode(rows)?))),

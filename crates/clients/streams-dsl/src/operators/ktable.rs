@@ -98,7 +98,10 @@ impl<K: Key, V: Datum> KTable<K, V> {
         if self.table.keep_in(&mut graph, store, &self.keys) {
             graph.operators[self.operator].traits.versioned = Some(false);
         } else {
-            graph.fail(format!("the table {} has a store of its own; name that where the table is made", self.name));
+            graph.fail(format!(
+                "table {} already has a state store; name the store where the table is created",
+                self.name
+            ));
         }
         drop(graph);
         self

@@ -233,7 +233,7 @@ impl Lonely {
         let start = list.len();
         list.extend_from_slice(&[0, 0, 0, 0, u8::from(is_left)]);
         value.encode(&mut list);
-        let length = u32::try_from(list.len() - start - 4).expect("a value is below 4 GiB");
+        let length = u32::try_from(list.len() - start - 4).expect("a value is smaller than 4 GiB");
         list[start..start + 4].copy_from_slice(&length.to_be_bytes());
         self.put(context, row, Some(&list), at);
         let oldest = &mut context.clocks[self.oldest];
@@ -316,7 +316,7 @@ impl<K: Key, M: Value, O: Value, R: Send + Sync + 'static> Side<K, M, O, R> {
         let mut from = Bound::Unbounded;
         let mut is_open = [false; 2];
         while let Some((row, list)) = context.rows(lonely.store).first(from.as_ref().map(Vec::as_slice)) {
-            let (at, rest) = row.split_first_chunk().expect("a waiting event begins with its time");
+            let (at, rest) = row.split_first_chunk().expect("a buffered event's key starts with its timestamp");
             let at = i64::from_be_bytes(*at);
             let is_left = rest[0] == 1;
             context.clocks[lonely.oldest] = at;

@@ -82,7 +82,7 @@ impl<K: Key, V: Datum> KTable<K, V> {
             move |writer| {
                 let parents = writer.parents();
                 if writer.is_versioned(&parents[0]) {
-                    writer.fail(format!("{name}: the changes of a versioned table cannot be held back"));
+                    writer.fail(format!("{name}: updates of a versioned table cannot be suppressed"));
                 }
                 writer.processor(&name, &parents, &[store], move |next| {
                     let (keys, next) = (keys.clone(), NextChange::<K, V>::new(next));
@@ -105,7 +105,7 @@ impl<K: Key, V: Datum> KTable<Windowed<K>, V> {
         let mut graph = self.graph.borrow_mut();
         let grace_ms = graph.grace_ms(self.operator);
         if grace_ms.is_none() {
-            graph.fail(format!("{}: no window stands above, so none closes", self.name));
+            graph.fail(format!("{}: cannot suppress until the window closes: there is no upstream window", self.name));
         }
         drop(graph);
         let limits = Suppressed { wait_ms: grace_ms.unwrap_or(0), records_max: i64::MAX, bytes_max: i64::MAX };
@@ -132,7 +132,7 @@ impl Buffer {
     fn get(self, context: &Context<'_>, key: &[u8]) -> Result<Option<(Vec<u8>, Held)>, Fault> {
         let rows = context.rows(self.store);
         let Some(time) = rows.get(&index(key)) else { return Ok(None) };
-        let held = rows.get(&ordered(&time, key)).expect("each indexed change is there");
+        let held = rows.get(&ordered(&time, key)).expect("every indexed change exists");
         Ok(Some((time.to_vec(), Held::decode(&held).map_err(unreadable)?)))
     }
 
@@ -143,7 +143,7 @@ impl Buffer {
 }
 
 fn put(rows: &mut Rows, key: &[u8], change: &[u8]) {
-    let order = change.last_chunk::<8>().expect("a change ends with the time by which it is ordered");
+    let order = change.last_chunk::<8>().expect("a change ends with its ordering timestamp");
     rows.put(&index(key), Some(&[order]));
     rows.put(&ordered(order, key), Some(&[change]));
 }
@@ -165,7 +165,7 @@ fn count(rows: &mut Rows, changes: i64, bytes: i64) {
 pub(crate) fn restore(rows: &mut Rows, key: &[u8], change: Option<&[u8]>) -> Result<(), Undecodable> {
     if let Some(time) = rows.get(&index(key)).map(std::borrow::Cow::into_owned) {
         let row = ordered(&time, key);
-        let held = Held::decode(&rows.get(&row).expect("each indexed change is there"))?;
+        let held = Held::decode(&rows.get(&row).expect("every indexed change exists"))?;
         count(rows, -1, -size(key, &held));
         rows.put(&row, None);
         rows.put(&index(key), None);
@@ -229,7 +229,7 @@ impl<K: 'static, V: Datum> Suppressor<K, V> {
     fn tell(&self, context: &mut Context<'_>, until: i64) -> Outcome {
         let store = self.buffer.store;
         while let Some((row, value)) = context.rows(store).first(Bound::Included(&[1])).filter(|(row, _)| row[0] == 1) {
-            let (time, key) = row[1..].split_first_chunk().expect("a row has its time before its key");
+            let (time, key) = row[1..].split_first_chunk().expect("a row's timestamp precedes its key");
             let (changes, bytes) = counts(context.rows(store));
             let is_over = changes > self.limits.records_max || bytes > self.limits.bytes_max;
             if i64::from_be_bytes(*time) > until && !is_over {

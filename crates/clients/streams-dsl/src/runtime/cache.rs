@@ -31,7 +31,7 @@ struct OfStore {
 
 impl OfStore {
     fn find(&mut self, row: &[u8]) -> Option<&mut Waiting> {
-        let index = self.indexes.get(row)??.try_into().expect("an index is stored whole");
+        let index = self.indexes.get(row)??.try_into().expect("a stored index is a complete usize");
         Some(&mut self.waiting[usize::from_ne_bytes(index)])
     }
 }
@@ -133,7 +133,7 @@ impl<K: Key, V: Datum> NextChange<K, V> {
         let Some(cache) = &mut context.cache else { return self.forward(context, change) };
         cache.number += 1;
         let waiting = cache.stores.get_mut(&store).and_then(|store| store.find(&row()));
-        let waiting = waiting.expect("a row is noted before it changes");
+        let waiting = waiting.expect("a row is cached before it changes");
         waiting.number = cache.number;
         let told = waiting.change.take().map(|before| before as Box<dyn Any>);
         let old = match told.map(|before| before.downcast::<Pending<K, V>>()) {

@@ -135,7 +135,7 @@ pub(crate) struct Slot {
 type Events<K, V> = Box<dyn OnRecord<K, V>>;
 type Changes<K, V> = Box<dyn OnChange<K, V>>;
 
-const TYPED: &str = "an operator's children take what it gives: the DSL links them by type";
+const TYPED: &str = "the DSL ensures that an operator's output type matches its children's input type";
 const ACYCLIC: &str = "a topology has no cycles";
 
 impl Slot {

@@ -98,7 +98,7 @@ impl<K, V: Datum> KeyValueState<K, V> {
         let envelope = context.change(self.changelog, at, headers);
         let value = value.map(|value| |bytes: &mut Vec<u8>| value.encode(bytes));
         let value = context.output.push(envelope, Some(|bytes: &mut Vec<u8>| bytes.extend_from_slice(key)), value);
-        let rows = context.stores[self.store].as_mut().expect("an operator's stores are there");
+        let rows = context.stores[self.store].as_mut().expect("an operator's stores exist");
         match value {
             Some(value) => rows.put(key, Some(&[&at.0.to_be_bytes(), value])),
             None => rows.put(key, None),
@@ -108,7 +108,7 @@ impl<K, V: Datum> KeyValueState<K, V> {
 
 /// A value after its time.
 pub(crate) fn timed<V: Datum>(row: &[u8]) -> Result<(V, Timestamp), Fault> {
-    let (time, value) = row.split_first_chunk().expect("rows begin with 8 bytes of time");
+    let (time, value) = row.split_first_chunk().expect("rows start with 8 bytes of timestamp");
     Ok((V::decode(value).map_err(unreadable)?, Timestamp(i64::from_be_bytes(*time))))
 }
 
@@ -123,7 +123,7 @@ pub(crate) struct GlobalState<K, V>(pub(crate) KeyValueState<K, V>);
 
 impl<K, V: Datum> View<K, V> for GlobalState<K, V> {
     fn get(&self, context: &Context<'_>, key: &K) -> Result<Option<(V, Timestamp)>, Fault> {
-        let rows = context.globals[self.0.store].as_ref().expect("a global table's store is there");
+        let rows = context.globals[self.0.store].as_ref().expect("a global table's store exists");
         rows.get(&self.0.key(key)).map(|row| timed(&row)).transpose()
     }
 }
@@ -163,7 +163,7 @@ impl Segments {
     pub(crate) fn row(self, key: &[u8], time: i64, rest: &[u8]) -> Vec<u8> {
         let mut row = Vec::with_capacity(PREFIX + key.len() + 8 + rest.len());
         row.extend_from_slice(&self.segment(time));
-        row.extend_from_slice(&u32::try_from(key.len()).expect("a key is below 4 GiB").to_be_bytes());
+        row.extend_from_slice(&u32::try_from(key.len()).expect("a key is smaller than 4 GiB").to_be_bytes());
         row.extend_from_slice(key);
         row.extend_from_slice(&time.to_be_bytes());
         row.extend_from_slice(rest);
@@ -267,15 +267,15 @@ impl Segments {
 
 /// Key, time and rest of a row's key.
 pub(crate) fn parts(row: &[u8]) -> (&[u8], i64, &[u8]) {
-    let (length, rest) = row[8..].split_first_chunk().expect("a row has its key's length");
+    let (length, rest) = row[8..].split_first_chunk().expect("a row contains its key length");
     let (key, rest) = rest.split_at(u32::from_be_bytes(*length) as usize);
-    let (time, rest) = rest.split_first_chunk().expect("a row has a time after its key");
+    let (time, rest) = rest.split_first_chunk().expect("a row has a timestamp after its key");
     (key, i64::from_be_bytes(*time), rest)
 }
 
 /// The row of a version.
 pub(crate) fn version(key: &[u8], at: Timestamp) -> Vec<u8> {
-    let length = u32::try_from(key.len()).expect("a key is below 4 GiB").to_be_bytes();
+    let length = u32::try_from(key.len()).expect("a key is smaller than 4 GiB").to_be_bytes();
     [&length[..], key, &at.0.to_be_bytes()].concat()
 }
 
@@ -320,7 +320,7 @@ impl<K, V: Datum> VersionedState<K, V> {
     fn newest(&self, context: &Context<'_>, key: &K, at: Timestamp) -> Result<Option<(V, Timestamp)>, Fault> {
         let versions = context.rows(self.rows.store).range(&self.version(key, Timestamp(0)), &self.version(key, at));
         let Some((row, version)) = versions.last() else { return Ok(None) };
-        let time = row.last_chunk().expect("a version ends with its time");
+        let time = row.last_chunk().expect("a version ends with its timestamp");
         let value = version.split_first().map(|(_, value)| V::decode(value)).transpose().map_err(unreadable)?;
         Ok(value.map(|value| (value, Timestamp(i64::from_be_bytes(*time)))))
     }

@@ -57,7 +57,7 @@ impl Files {
             _ => Progress { topic, offsets: Vec::new() },
         };
         if progress.offsets.is_empty() && !rows.is_empty()? {
-            tracing::info!("{name} is of another changelog than the present one, and is restored");
+            tracing::info!("state store {name} belongs to a different changelog; restoring it");
             self.database.delete_keyspace(rows)?;
             rows = self.database.keyspace(name, options)?;
         }
@@ -169,9 +169,7 @@ fn options() -> KeyspaceCreateOptions {
 
 fn failed(folder: &Path, error: &fjall::Error) -> Error {
     let folder = folder.display();
-    Error::State(format!(
-        "the state in {folder} cannot be used: {error}; without the folder it is restored from changelogs"
-    ))
+    Error::State(format!("cannot use the state in {folder}: {error}; delete the folder to restore it from changelogs"))
 }
 
 /// The task in `0_3/counts`.

@@ -101,7 +101,7 @@ impl Worker {
                 }
                 Fate::Skip => tracing::warn!("{topic}-{partition} at offset {offset} is left out: {why}"),
                 to_topic @ Fate::DeadLetter(_) => {
-                    let name = to_topic.topic(&self.shared.application).expect("dead letters have a topic");
+                    let name = to_topic.topic(&self.shared.application).expect("the dead-letter policy has a topic");
                     tracing::warn!("{topic}-{partition} at offset {offset} goes to {name}: {why}");
                     if !self.dead_letter_topics.contains(&name) {
                         topics::ensure_single(&self.client, &name, &[], options).await?;

@@ -52,7 +52,7 @@ impl Failures {
         // Everything that the operators may have left half changed is dropped with the task.
         catch_unwind(AssertUnwindSafe(run)).unwrap_or_else(|panic| {
             let text = panic.downcast_ref::<String>().map(String::as_str).or_else(|| panic.downcast_ref().copied());
-            Err(Error::Panic { task, message: text.unwrap_or("without a text").to_owned() })
+            Err(Error::Panic { task, message: text.unwrap_or("no panic message").to_owned() })
         })
     }
 

@@ -60,7 +60,7 @@ impl Globals {
 
     /// The stores for a thread's tasks, once they have all that their topics had when the application began.
     pub(crate) async fn for_tasks(&self, topology: &Topology) -> GlobalStores {
-        self.is_read.subscribe().wait_for(|is_read| *is_read).await.expect("the sender is here");
+        self.is_read.subscribe().wait_for(|is_read| *is_read).await.expect("self owns the sender");
         self.of_partition(topology, 0)
     }
 
@@ -105,7 +105,7 @@ async fn poll(consumer: &mut Consumer) -> Result<Vec<PartitionRecords>, Error> {
     loop {
         match consumer.poll().await.map_err(Error::from) {
             Err(error) if error.is_passing() => {
-                tracing::warn!(%error, "global tables are not up to date");
+                tracing::warn!(%error, "failed to update global tables; retrying");
                 tokio::time::sleep(crate::worker::RECOVERY_PAUSE).await;
             }
             polled => return polled,

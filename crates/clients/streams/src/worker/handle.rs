@@ -46,7 +46,7 @@ impl Handle {
     /// Waits until the application has all the topics that it needs, and its state.
     pub async fn begun(&self) {
         let mut has_begun = self.has_begun.subscribe();
-        has_begun.wait_for(|has_begun| *has_begun).await.expect("the sender is here");
+        has_begun.wait_for(|has_begun| *has_begun).await.expect("self owns the sender");
     }
 
     /// Reads no more records until [`Handle::resume`]. The process keeps its place in the group, and its tasks.
@@ -105,7 +105,9 @@ impl Handle {
                 known => return known,
             }
             let sender = self.running()?.questions.as_ref().map(|questions| questions.sender.clone());
-            let off = || Error::Invalid("to ask other instances, all of them need store.questions.enable=true".into());
+            let off = || {
+                Error::Invalid("querying other instances requires store.questions.enable=true on all instances".into())
+            };
             let (sender, (answer, answered)) = (sender.ok_or_else(off)?, oneshot::channel());
             let question = Question { store: store.to_owned(), key: encoded(key), answer };
             let again = Instant::now() + ASK_AGAIN;
@@ -131,7 +133,7 @@ fn encoded(key: &impl Datum) -> Vec<u8> {
 fn decoded<V: Datum>(store: &str, row: Option<Vec<u8>>) -> Result<Option<V>, Error> {
     // Rows stand after their time.
     let value = row.as_ref().and_then(|row| row.get(8..)).map(V::decode).transpose();
-    value.map_err(|why| Error::Invalid(format!("the row in {store} is of another type: {why}")))
+    value.map_err(|why| Error::Invalid(format!("the row in store {store} has a different type: {why}")))
 }
 
 /// A committed row of the task that has this key.
@@ -139,7 +141,7 @@ pub(crate) fn read_of_task(shared: &Shared, store: &str, key: &[u8]) -> Result<O
     let (subtopology, partitions) = shared
         .layout
         .find_store(store)
-        .ok_or_else(|| Error::Invalid(format!("the application has no store {store} of rows by key")))?;
+        .ok_or_else(|| Error::Invalid(format!("the application has no key-value store named {store}")))?;
     let task = TaskId { subtopology, partition: partition_for_key(key, partitions) };
     if !shared.running.lock().contains(&task) {
         return Err(Error::Elsewhere { task });

@@ -53,7 +53,7 @@ impl Worker {
         }
         if !self.tasks.is_empty() {
             let names: Vec<String> = self.tasks.keys().map(TaskId::to_string).collect();
-            tracing::info!("thread {} has the tasks {}", self.number, names.join(" "));
+            tracing::info!("thread {} is assigned tasks {}", self.number, names.join(" "));
         }
         Ok(())
     }
@@ -135,7 +135,7 @@ impl Worker {
 
 fn other_topology(application: &str, topic: &str) -> Error {
     Error::Invalid(format!(
-        "the leader of group {application} has another topology: it gives out {topic}, which this one does not read; \
-         stop the old instances first, or give the new topology another application id"
+        "the leader of group {application} runs a different topology: it assigned {topic}, which this instance does \
+         not read; stop the old instances first, or use a different application id for the new topology"
     ))
 }

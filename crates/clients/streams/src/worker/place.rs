@@ -84,7 +84,7 @@ impl Shared {
     /// Whether the thread with this number is the group's only member; its producer then.
     pub(super) async fn producer_if_alone(&self, client: &Client, number: usize) -> Option<Producer> {
         self.find_alone(client, number).await.unwrap_or_else(|error| {
-            tracing::debug!(%error, "thread {number} waits for its group");
+            tracing::debug!(%error, "thread {number} is waiting for its group");
             None
         })
     }
@@ -262,11 +262,11 @@ impl Worker {
                     let group = &self.shared.application;
                     if begun.elapsed() > OTHERS_SESSION_MAX {
                         return Err(Error::Invalid(format!(
-                            "group {group} has members of another kind, such as instances of a Kafka Streams \
-                             application, or instances with another topology or group.protocol: stop them first"
+                            "group {group} has incompatible members, such as Kafka Streams instances or instances \
+                             with a different topology or group.protocol: stop them first"
                         )));
                     }
-                    tracing::info!("group {group} has members of another kind, whose sessions have to end");
+                    tracing::info!("group {group} has incompatible members; waiting for their sessions to expire");
                     tokio::time::sleep(OTHERS_SESSION_LOOK).await;
                     if self.shared.options.group_protocol == GroupProtocol::Auto {
                         self.place.is_classic = false;
@@ -313,7 +313,7 @@ impl Alone {
                 joined = membership.join() => joined,
                 () = give_up.notified() => {
                     if let Err(error) = membership.leave().await {
-                        tracing::warn!(%error, "a thread has ended without leaving its group");
+                        tracing::warn!(%error, "a thread exited without leaving its group");
                     }
                     return None;
                 }
@@ -333,7 +333,7 @@ impl Alone {
 
     async fn finish(mut self) -> Result<Joined, Error> {
         let joined = (&mut self.joining).await.ok().flatten();
-        joined.ok_or_else(|| Error::State("a thread has stopped while it joined its group".to_owned()))
+        joined.ok_or_else(|| Error::State("a thread stopped while joining its group".to_owned()))
     }
 
     async fn leave(mut self) {
@@ -342,7 +342,7 @@ impl Alone {
         if let Ok(Some((membership, _))) = (&mut self.joining).await
             && let Err(error) = membership.leave().await
         {
-            tracing::warn!(%error, "a thread has ended without leaving its group");
+            tracing::warn!(%error, "a thread exited without leaving its group");
         }
     }
 }

@@ -51,7 +51,7 @@ pub(crate) async fn serve(shared: &Shared, questions: &Questions, client: Client
     let mut unsent = questions.unsent.lock().await;
     loop {
         let Err(error) = exchange(shared, &mut unsent, &client).await;
-        tracing::warn!(%error, "stores cannot be read across instances for now");
+        tracing::warn!(%error, "store queries across instances are temporarily unavailable");
         tokio::time::sleep(PAUSE).await;
     }
 }
@@ -104,7 +104,7 @@ async fn exchange(
             match producer.send(&topic, &ToSend { key: Some(&id), value: value.as_deref(), ..ToSend::default() }).await
             {
                 Err(error) if error.code() == Some(ErrorCode::MessageTooLarge) => {
-                    tracing::warn!(%error, "a key or a row is too large to go to another instance");
+                    tracing::warn!(%error, "a key or row is too large to send to another instance");
                 }
                 sent => drop(sent?),
             }

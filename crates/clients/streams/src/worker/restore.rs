@@ -48,7 +48,7 @@ impl Worker {
             });
         }
         self.shared.stores.check()?;
-        tracing::info!("{count} changes of state restored in {} ms", begun.elapsed().as_millis());
+        tracing::info!("restored {count} changelog records in {} ms", begun.elapsed().as_millis());
         Ok(true)
     }
 

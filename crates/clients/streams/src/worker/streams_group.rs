@@ -62,7 +62,7 @@ impl Worker {
                  instances, or leave group.protocol out"
             )));
         }
-        tracing::info!("thread {} tries a classic group: {refusal}", self.number);
+        tracing::info!("thread {} is falling back to a classic group: {refusal}", self.number);
         Ok(None)
     }
 
@@ -71,7 +71,9 @@ impl Worker {
             let subtopology = name.parse().ok().filter(|id| *id < self.shared.layout.subtopologies.len());
             let unknown = || {
                 let group = &self.shared.application;
-                Error::Invalid(format!("group {group} has a sub-topology {name}, and this topology has none: reset it"))
+                Error::Invalid(format!(
+                    "group {group} has sub-topology {name}, which this topology lacks: reset the group"
+                ))
             };
             Ok(TaskId { subtopology: subtopology.ok_or_else(unknown)?, partition: *partition })
         };

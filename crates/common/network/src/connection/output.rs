@@ -127,7 +127,7 @@ impl Output {
                 }
                 // The thread has ended before it began to send.
                 Err(error) if error.is_cancelled() => {}
-                Err(error) => return Err(Some(format!("sending a reply failed: {error}"))),
+                Err(error) => return Err(Some(format!("failed to send a reply: {error}"))),
             }
         }
         while !self.is_empty() {
@@ -403,7 +403,7 @@ fn ended_early(position: u64, left: usize) -> SendError {
 }
 
 fn unreadable(position: u64, error: &io::Error) -> SendError {
-    SendError::File(format!("reading a file at {position} for a reply failed: {error}"))
+    SendError::File(format!("failed to read a file at position {position} for a reply: {error}"))
 }
 
 fn socket_error(error: io::Error) -> SendError {

@@ -111,7 +111,7 @@ pub enum ChannelError {
         reason: Arc<str>,
     },
     /// The broker does not let this client in, or is not the one that it says it is. Trying again does not help.
-    #[error("{address} does not let this client in: {reason}")]
+    #[error("authentication with {address} failed: {reason}")]
     Refused {
         /// The broker.
         address: SocketAddr,
@@ -119,7 +119,7 @@ pub enum ChannelError {
         reason: Arc<str>,
     },
     /// The request cannot be written in this version.
-    #[error("a {api} request cannot be sent: {error}")]
+    #[error("failed to encode the {api} request: {error}")]
     Encode {
         /// Which.
         api: &'static str,
@@ -127,7 +127,7 @@ pub enum ChannelError {
         error: EncodeError,
     },
     /// The response is not one.
-    #[error("a {api} response cannot be read: {error}")]
+    #[error("the {api} response cannot be read: {error}")]
     Decode {
         /// Which.
         api: &'static str,
@@ -135,7 +135,7 @@ pub enum ChannelError {
         error: DecodeError,
     },
     /// No version of the API is known to both sides.
-    #[error("{address} serves {api} {theirs}, and this client speaks {ours}")]
+    #[error("{address} supports {api} {theirs}, but this client supports {ours}")]
     UnsupportedVersion {
         /// The broker.
         address: SocketAddr,
@@ -192,7 +192,7 @@ impl Channel {
         }
         let stream = tokio::time::timeout(options.connect_timeout, TcpStream::connect(address))
             .await
-            .map_err(|_| failed(format!("no connection within {} ms", options.connect_timeout.as_millis())))?
+            .map_err(|_| failed(format!("timed out after {} ms", options.connect_timeout.as_millis())))?
             .map_err(|error| ChannelError::Connect {
                 address: address.to_owned(),
                 reason: error.to_string(),
@@ -204,7 +204,7 @@ impl Channel {
             Some(security) => {
                 let host = address.rsplit_once(':').map_or(address, |(host, _)| host);
                 let protected = tokio::time::timeout(options.connect_timeout, security.protect(host, stream)).await;
-                let protected = protected.map_err(|_| failed("it did not begin TLS in time".to_owned()))?;
+                let protected = protected.map_err(|_| failed("TLS handshake timed out".to_owned()))?;
                 protected.map_err(|error| failed(format!("TLS failed: {error}")))?
             }
         };
@@ -410,7 +410,8 @@ impl Channel {
     }
 
     fn closed(&self) -> ChannelError {
-        let reason = self.shared.state.ended.get().cloned().unwrap_or_else(|| Arc::from("its task has ended"));
+        let reason =
+            self.shared.state.ended.get().cloned().unwrap_or_else(|| Arc::from("the connection task has stopped"));
         ChannelError::Closed { address: self.shared.address, reason }
     }
 }

@@ -77,7 +77,9 @@ impl TokenEndpoint {
         let response = fetch_from_provider(&self.tls, &self.url, Some(form)).await;
         let response = response.map_err(|error| format!("failed to get a token from {}: {error}", self.url))?;
         let response: serde_json::Value = serde_json::from_slice(&response).unwrap_or_default();
-        let token = response["access_token"].as_str().ok_or_else(|| format!("{} gave no access_token", self.url))?;
+        let token = response["access_token"]
+            .as_str()
+            .ok_or_else(|| format!("the response from {} has no access_token", self.url))?;
         let expires = response["expires_in"].as_u64().and_then(|secs| requested.checked_add(Duration::from_secs(secs)));
         *self.last.lock() = expires.map(|expires| (Secret::new(token), expires));
         Ok(Secret::new(token))
@@ -195,7 +197,10 @@ impl Login {
         let jaas = jaas.ok_or("sasl.jaas.config is missing: it names the user and the password")?;
         let module = login_module(&jaas).map_err(|why| format!("sasl.jaas.config: {why}"))?;
         let option = |name: &str| {
-            module.option(name).map(str::to_owned).ok_or_else(|| format!("sasl.jaas.config has no {name}"))
+            module
+                .option(name)
+                .map(str::to_owned)
+                .ok_or_else(|| format!("sasl.jaas.config is missing the {name} option"))
         };
         let (user, password) = (option("username")?, Secret::new(option("password")?));
         let is_token = module.option("tokenauth").is_some_and(|given| given.eq_ignore_ascii_case("true"));
@@ -252,8 +257,12 @@ impl Login {
             return Ok(());
         }
         let reason = match response.mechanisms.is_empty() {
-            true => format!("it answered SaslHandshake with {}", name_of(response.error_code)),
-            false => format!("it does not serve {}, but {}", self.mechanism, response.mechanisms.join(", ")),
+            true => format!("SaslHandshake failed with {}", name_of(response.error_code)),
+            false => format!(
+                "the broker does not serve SASL mechanism {}; enabled mechanisms: {}",
+                self.mechanism,
+                response.mechanisms.join(", ")
+            ),
         };
         Err(ChannelError::Refused { address: channel.address(), reason: Arc::from(reason) })
     }
@@ -308,7 +317,7 @@ pub fn random_text() -> String {
 #[must_use]
 pub fn random_bytes<const N: usize>() -> [u8; N] {
     let mut bytes = [0; N];
-    SystemRandom::new().fill(&mut bytes).expect("the system has randomness");
+    SystemRandom::new().fill(&mut bytes).expect("the system random number generator is available");
     bytes
 }
 

@@ -87,13 +87,13 @@ impl Outbound {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PeerError {
     /// Nothing listens there any more: the process has gone.
-    #[error("nothing listens there")]
+    #[error("connection refused")]
     Gone,
     /// The connection ended, or there was none. Whether the request was carried out is not known.
     #[error("{0}")]
     Broken(String),
     /// There was no response in time.
-    #[error("it did not respond in time")]
+    #[error("the request timed out")]
     Silent,
 }
 
@@ -167,7 +167,7 @@ impl<R: Request> Asked<R> {
     /// # Errors
     /// See [`PeerError`].
     pub async fn response<T>(self, see: impl FnOnce(R::Response<'_>) -> T) -> Result<T, PeerError> {
-        let body = self.answer.await.map_err(|_| broken("the node stops"))??;
+        let body = self.answer.await.map_err(|_| broken("the node is shutting down"))??;
         Ok(see(R::Response::decode(&mut Reader::new(&body), self.version).map_err(broken)?))
     }
 }
@@ -242,7 +242,7 @@ impl SocketPeers {
     }
 
     fn runtime(&self) -> &Handle {
-        let begin = || Runtime::begin(&self.options.client_id).expect("a thread for the other nodes can be made");
+        let begin = || Runtime::begin(&self.options.client_id).expect("failed to spawn the peer network thread");
         &self.runtime.get_or_init(begin).handle
     }
 
@@ -262,7 +262,7 @@ impl Peers for SocketPeers {
     fn ask(&self, to: &Address, request: Outbound, answered: Answered) {
         let refused = self.sender(to).try_send(Command { request, answered });
         if let Err(mpsc::error::TrySendError::Full(command) | mpsc::error::TrySendError::Closed(command)) = refused {
-            (command.answered)(Err(PeerError::Broken(format!("{WAITING_MAX} requests wait for {to} already"))));
+            (command.answered)(Err(PeerError::Broken(format!("{WAITING_MAX} requests are already queued for {to}"))));
         }
     }
 
@@ -314,7 +314,7 @@ impl Waiting {
                 connected = &mut connecting => return connected,
                 true = self.take(), if has_room => {}
                 () = tokio::time::sleep_until(deadline), if first.is_some() => {
-                    let (_, late) = self.taken.remove(at).expect("it was found there");
+                    let (_, late) = self.taken.remove(at).expect("the request was just found at this index");
                     (late.answered)(Err(PeerError::Silent));
                 }
             }
@@ -338,7 +338,7 @@ async fn serve(address: String, options: ChannelOptions, commands: mpsc::Receive
             && said.is_none_or(|said| said.elapsed() > REFUSAL_SAID_EVERY)
         {
             // A wrong certificate or password keeps a cluster from its start, and nobody else would say why.
-            tracing::warn!(%error, "another node cannot be spoken to");
+            tracing::warn!(%error, "failed to connect to another node");
             said = Some(Instant::now());
         }
         channel = open.as_ref().ok().cloned();

@@ -70,9 +70,11 @@ impl<C> Current<C> {
         match (self.make)(&self.settings) {
             Ok(config) => {
                 self.config.store(Arc::new(config));
-                tracing::info!(files = %shown(&now), "new connections use the TLS files that were replaced");
+                tracing::info!(files = %shown(&now), "reloaded TLS files; new connections will use them");
             }
-            Err(why) => tracing::error!(files = %shown(&now), %why, "the TLS files that were replaced are not used"),
+            Err(why) => {
+                tracing::error!(files = %shown(&now), %why, "failed to reload TLS files; keeping the previous ones")
+            }
         }
         // One that is half-written now changes again.
         *seen = now;
@@ -145,7 +147,7 @@ impl TlsServer {
             hello.into_stream(config).await
         };
         let in_time = tokio::time::timeout(HANDSHAKE_MAX, shaken).await;
-        let too_slow = |_| io::Error::new(io::ErrorKind::TimedOut, "the client took too long");
+        let too_slow = |_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out");
         let mut stream = in_time.map_err(too_slow)??;
         stream.get_mut().1.set_buffer_limit(Some(RECORDS_BYTES_MAX));
         Ok(stream)

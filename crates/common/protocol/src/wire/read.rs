@@ -55,19 +55,23 @@ pub enum DecodeError {
 impl fmt::Display for DecodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            DecodeError::Truncated { needed, left } => write!(f, "{needed} more bytes are needed, {left} are left"),
+            DecodeError::Truncated { needed, left } => {
+                write!(f, "truncated input: need {needed} bytes, but only {left} remain")
+            }
             DecodeError::InvalidLength(length) => write!(f, "{length} is not a valid length here"),
             DecodeError::TooManyElements(n) => {
-                write!(f, "an array of {n} elements is over the limit of {ARRAY_ELEMENTS_MAX}")
+                write!(f, "an array of {n} elements exceeds the limit of {ARRAY_ELEMENTS_MAX}")
             }
-            DecodeError::TooManyTags(n) => write!(f, "{n} tagged fields are over the limit of {TAGGED_FIELDS_MAX}"),
-            DecodeError::UnorderedTag(tag) => write!(f, "tag {tag} does not follow its predecessor in ascending order"),
+            DecodeError::TooManyTags(n) => write!(f, "{n} tagged fields exceed the limit of {TAGGED_FIELDS_MAX}"),
+            DecodeError::UnorderedTag(tag) => write!(f, "tag {tag} is not in ascending order"),
             DecodeError::TrailingBytes(n) => write!(f, "{n} bytes follow the end of the value"),
             DecodeError::InvalidVarint => f.write_str("a variable-length integer is too long"),
-            DecodeError::InvalidUtf8 => f.write_str("a string is not UTF-8"),
-            DecodeError::OverBudget => f.write_str("the message would need far more memory than the bytes it came in"),
-            DecodeError::UnsupportedVersion(version) => write!(f, "the message has no version {version}"),
-            DecodeError::UnknownRecord(id) => write!(f, "record type or frame version {id} is unknown"),
+            DecodeError::InvalidUtf8 => f.write_str("a string is not valid UTF-8"),
+            DecodeError::OverBudget => {
+                f.write_str("decoding the message would use far more memory than its encoded size")
+            }
+            DecodeError::UnsupportedVersion(version) => write!(f, "unsupported message version {version}"),
+            DecodeError::UnknownRecord(id) => write!(f, "unknown record type or frame version {id}"),
         }
     }
 }

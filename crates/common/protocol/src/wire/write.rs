@@ -31,10 +31,12 @@ pub enum EncodeError {
 impl fmt::Display for EncodeError {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            EncodeError::UnsupportedField { field, version } => write!(f, "version {version} has no field {field}"),
+            EncodeError::UnsupportedField { field, version } => {
+                write!(f, "field {field} is not supported in version {version}")
+            }
             EncodeError::NotNullable { field, version } => write!(f, "{field} may not be null in version {version}"),
-            EncodeError::TooLong(len) => write!(f, "{len} is too long for the field's length"),
-            EncodeError::UnsupportedVersion(version) => write!(f, "the message has no version {version}"),
+            EncodeError::TooLong(len) => write!(f, "length {len} exceeds the field's maximum"),
+            EncodeError::UnsupportedVersion(version) => write!(f, "unsupported message version {version}"),
         }
     }
 }

@@ -221,7 +221,7 @@ impl Stream<'_, '_> {
             return Err(CompressError::TooLarge(record_bytes_max));
         }
         if !self.hold(len + length)? {
-            return Ok(Err("a length goes past the end"));
+            return Ok(Err("a length exceeds the remaining bytes"));
         }
         let start = self.from + len;
         self.from = start + length;
@@ -240,7 +240,7 @@ impl Stream<'_, '_> {
         let mut head = Fields(&window[len..window.len().min(len + length)]);
         let deltas = head.take(1).and_then(|_| Ok((head.long()?, head.int()?)));
         if !self.pass(len + length)? {
-            return Ok(Err("a length goes past the end"));
+            return Ok(Err("a length exceeds the remaining bytes"));
         }
         Ok(deltas)
     }
@@ -306,7 +306,7 @@ impl<'a> Fields<'a> {
 
     #[inline(always)]
     pub(crate) fn take(&mut self, len: usize) -> Result<&'a [u8], &'static str> {
-        let (taken, rest) = self.0.split_at_checked(len).ok_or("a length goes past the end")?;
+        let (taken, rest) = self.0.split_at_checked(len).ok_or("a length exceeds the remaining bytes")?;
         self.0 = rest;
         Ok(taken)
     }
@@ -326,7 +326,7 @@ impl<'a> Fields<'a> {
         if count != 0 {
             // A header takes at least two bytes: a count beyond the bytes is refused before it is looped over (S23).
             if usize::try_from(count).map_or(true, |count| count > self.0.len()) {
-                return Err("an impossible count of headers");
+                return Err("invalid header count");
             }
             for _ in 0..count {
                 self.header()?;

@@ -98,5 +98,5 @@ impl Writer<'_> {
 
 /// The result of a call that only memory running out, or a size other than the one pledged, makes fail.
 fn sound(result: Result<usize, usize>) -> usize {
-    result.unwrap_or_else(|code| panic!("zstd refuses to compress: {}", get_error_name(code)))
+    result.unwrap_or_else(|code| panic!("zstd compression failed: {}", get_error_name(code)))
 }

@@ -40,7 +40,7 @@ impl From<&'static str> for Fault {
     }
 }
 
-const DELTA: &str = "its offset delta does not follow its predecessor's";
+const DELTA: &str = "its offset delta is not consecutive";
 const AFTER_LAST: &str = "bytes after the last record";
 const NEGATIVE: &str = "a negative length";
 
@@ -214,7 +214,7 @@ impl Stream<'_, '_> {
         self.skip_bytes()?;
         let headers = self.int()?;
         if usize::try_from(headers).map_or(true, |headers| headers > self.left) {
-            return Err("an impossible count of headers".into());
+            return Err("invalid header count".into());
         }
         for _ in 0..headers {
             if !self.skip_bytes()? {
@@ -246,7 +246,7 @@ impl Stream<'_, '_> {
     }
 
     fn taken(&mut self, len: usize) -> Result<(), Fault> {
-        self.left = self.left.checked_sub(len).ok_or("its fields are longer than it is")?;
+        self.left = self.left.checked_sub(len).ok_or("its fields are longer than its declared length")?;
         self.from += len;
         Ok(())
     }
@@ -263,7 +263,7 @@ impl Stream<'_, '_> {
     }
 
     fn skip(&mut self, mut len: usize) -> Result<(), Fault> {
-        self.left = self.left.checked_sub(len).ok_or("its fields are longer than it is")?;
+        self.left = self.left.checked_sub(len).ok_or("its fields are longer than its declared length")?;
         loop {
             let here = len.min(self.to - self.from);
             self.from += here;
@@ -272,7 +272,7 @@ impl Stream<'_, '_> {
                 return Ok(());
             }
             if !self.fill()? {
-                return Err("a length goes past the end".into());
+                return Err("a length exceeds the remaining bytes".into());
             }
         }
     }

@@ -66,7 +66,7 @@ pub(super) fn read(
                 store.keys.push(KeyEntry { key, chain: chain? });
             }
             2 => store.certificates.push(input.certificate(version)?),
-            _ => return Err("it has an entry of unknown kind".into()),
+            _ => return Err("it contains an entry of an unknown type".into()),
         }
     }
     Ok(store)

@@ -8,7 +8,7 @@ use base64::engine::general_purpose::STANDARD;
 use types::ConfigError;
 
 pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, ConfigError> {
-    let text = std::str::from_utf8(bytes).map_err(|_| "it is no PEM text")?;
+    let text = std::str::from_utf8(bytes).map_err(|_| "it is not PEM text")?;
     let (mut keys, mut certificates) = (Vec::new(), Vec::new());
     for section in Sections(text) {
         let (label, content) = section?;
@@ -26,8 +26,8 @@ pub(super) fn read(bytes: &[u8], password: Option<&Secret>) -> Result<KeyStore, 
     match (keys.pop(), keys.pop()) {
         (None, _) if certificates.is_empty() => Err("it has neither a certificate nor a key".into()),
         (None, _) => Ok(KeyStore { keys: Vec::new(), certificates }),
-        (Some(_), Some(_)) => Err("it has more than one private key: leave one in it".into()),
-        (Some(_), None) if certificates.is_empty() => Err("it has a private key and no certificate for it".into()),
+        (Some(_), Some(_)) => Err("it contains more than one private key: keep only one".into()),
+        (Some(_), None) if certificates.is_empty() => Err("it contains a private key but no certificate for it".into()),
         (Some(key), None) => {
             Ok(KeyStore { keys: vec![KeyEntry { key, chain: certificates }], certificates: Vec::new() })
         }
@@ -44,7 +44,7 @@ impl<'t> Iterator for Sections<'t> {
         let (_, after) = self.0.split_once("-----BEGIN ")?;
         let Some((label, after)) = after.split_once("-----") else {
             self.0 = "";
-            return Some(Err("a line that begins a section has no end".into()));
+            return Some(Err("a BEGIN line has no ending dashes".into()));
         };
         let Some((content, rest)) = after.split_once(&format!("-----END {label}-----")) else {
             self.0 = "";
@@ -53,11 +53,11 @@ impl<'t> Iterator for Sections<'t> {
         self.0 = rest;
         if content.contains("Proc-Type") {
             return Some(Err(
-                "its private key is encrypted in OpenSSL's old form: write it with `openssl pkcs8 -topk8`".into(),
+                "its private key uses legacy OpenSSL encryption: convert it with `openssl pkcs8 -topk8`".into()
             ));
         }
         let digits: String = content.split_whitespace().collect();
-        let decoded = STANDARD.decode(digits).map_err(|_| format!("the section {label} is not base64"));
+        let decoded = STANDARD.decode(digits).map_err(|_| format!("section {label} is not valid base64"));
         Some(decoded.map(|content| (label, content)).map_err(ConfigError::from))
     }
 }

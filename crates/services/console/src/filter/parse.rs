@@ -42,7 +42,7 @@ pub(super) fn parse(text: &str) -> Result<Expression, Refused> {
     let expression = parser.any()?;
     match parser.tokens.get(parser.at) {
         None => Ok(expression),
-        Some(_) => Err(parser.refused("`and` or `or` is missing")),
+        Some(_) => Err(parser.refused("expected `and` or `or`")),
     }
 }
 
@@ -70,7 +70,7 @@ fn tokens(text: &str) -> Result<Vec<(usize, Token)>, Refused> {
         } else {
             let begins = |sign: &&&str| sign.chars().enumerate().all(|(i, one)| characters.get(at + i) == Some(&one));
             let sign = SIGNS.iter().find(begins);
-            let why = || format!("`{first}` means nothing here");
+            let why = || format!("unexpected character `{first}`");
             let sign = sign.ok_or_else(|| Refused { at: begin, why: why() })?;
             at += sign.len();
             Token::Sign(sign)
@@ -91,7 +91,7 @@ fn quoted(characters: &[char], begin: usize) -> Result<(String, usize), Refused>
                 at += 1;
             }
             Some(_) => return Ok((text, at + 1)),
-            None => return Err(Refused { at: begin, why: "a text has no end".to_owned() }),
+            None => return Err(Refused { at: begin, why: "a string has no ending quote".to_owned() }),
         }
         at += 1;
     }
@@ -141,7 +141,7 @@ impl Parser {
     fn one(&mut self) -> Result<Expression, Refused> {
         self.depth += 1;
         if self.depth > DEPTH_MAX {
-            return Err(self.refused(format!("more than {DEPTH_MAX} parentheses stand in one another")));
+            return Err(self.refused(format!("parentheses are nested more than {DEPTH_MAX} levels deep")));
         }
         let one = if self.takes_word("not") || self.takes_sign("!") {
             Expression::Not(Box::new(self.one()?))
@@ -170,7 +170,7 @@ impl Parser {
             let built = RegexBuilder::new(&pattern).size_limit(PATTERN_BYTES_MAX).build();
             return built.map(|pattern| Expression::Test(operand, Test::Matches(pattern))).map_err(|error| {
                 self.at = at;
-                self.refused(format!("the pattern cannot be used: {error}"))
+                self.refused(format!("invalid pattern: {error}"))
             });
         }
         let signs = [
@@ -184,13 +184,13 @@ impl Parser {
             (">", Compare::Greater),
         ];
         let Some((_, how)) = signs.into_iter().find(|(sign, _)| self.takes_sign(sign)) else {
-            return Err(self.refused("one of = != < <= > >= contains matches is missing"));
+            return Err(self.refused("expected one of = != < <= > >= contains matches"));
         };
         match (self.literal()?, how) {
             (Some(text), how) => Ok(Expression::Test(operand, Test::Compare(how, Literal::new(&text)))),
             (None, Compare::Equal) => Ok(Expression::Test(operand, Test::IsNull)),
             (None, Compare::NotEqual) => Ok(Expression::Not(Box::new(Expression::Test(operand, Test::IsNull)))),
-            (None, _) => Err(self.refused("null is only compared by = and !=")),
+            (None, _) => Err(self.refused("null is only compared with = or !=")),
         }
     }
 
@@ -204,7 +204,7 @@ impl Parser {
             {
                 Some(word.clone())
             }
-            _ => return Err(self.refused("a number, or a text in quotes, is missing")),
+            _ => return Err(self.refused("expected a number or a string in quotes")),
         };
         self.at += 1;
         Ok(literal)
@@ -230,7 +230,7 @@ impl Parser {
             "size" => Operand::Size,
             other => {
                 self.at -= 1;
-                return Err(self.refused(format!("`{other}` is no part of a record: a field is value.{other}")));
+                return Err(self.refused(format!("`{other}` is not part of a record: use value.{other} for a field")));
             }
         };
         Ok(operand)

@@ -30,7 +30,7 @@ pub(crate) async fn download(service: &Rc<Service>, desk: Rc<Desk>, topic: &str,
     let (format, ending, content_type) = match query.get("as") {
         None | Some("jsonl") => (Format::Lines, "jsonl", LINES),
         Some("csv") => (Format::Csv, "csv", CSV),
-        Some(other) => return Err(Failure::wrong(format!("`as` is jsonl or csv, not `{other}`"))),
+        Some(other) => return Err(Failure::wrong(format!("`as` must be jsonl or csv, not `{other}`"))),
     };
     let ranges = wanted.ranges(&desk.client, topic).await?;
     service.learn_schemas().await;
@@ -84,7 +84,7 @@ impl File<'_> {
             consumer.assign(self.topic, partition, Start::Offset(range.start)).await?;
             let mut next = range.start;
             while next < range.end && self.left > 0 {
-                let still = |_| Failure::new(503, "no record came in time");
+                let still = |_| Failure::new(503, "timed out waiting for records");
                 for records in timeout(STILL_MAX, consumer.poll()).await.map_err(still)?? {
                     next = next.max(records.next_offset());
                     let text = self.text(&lens, wanted, &records, range.end)?;

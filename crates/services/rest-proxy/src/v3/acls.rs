@@ -27,7 +27,7 @@ impl Call<'_> {
             "DELETE" => {
                 let asked = self.asked()?;
                 if asked.is_empty() {
-                    return Err(Failure::new(400, "say which ACLs are to be deleted, by one of their attributes"));
+                    return Err(Failure::new(400, "specify at least one attribute to select the ACLs to delete"));
                 }
                 let deleted = admin.delete_acls(&filter(&asked)?).await?;
                 Ok(Reply::ok(json!({"data": deleted.iter().map(|acl| self.acl(acl)).collect::<Vec<_>>()})))
@@ -41,7 +41,9 @@ impl Call<'_> {
         let pair = |part: &str| {
             let (name, value) = part.split_once('=').unwrap_or((part, ""));
             let name = PARTS.into_iter().find(|known| *known == name);
-            let name = name.ok_or_else(|| Failure::new(400, format!("an ACL has {}", PARTS.join(", "))))?;
+            let name = name.ok_or_else(|| {
+                Failure::new(400, format!("unknown ACL attribute; expected one of {}", PARTS.join(", ")))
+            })?;
             Ok((name, decoded(&value.replace('+', " "))))
         };
         self.query.split('&').filter(|part| !part.is_empty()).map(pair).collect()

@@ -71,7 +71,7 @@ impl Check<'_> {
             return;
         }
         if self.depth > DEPTH_MAX {
-            let description = format!("The types at path '{path}' are nested more than {DEPTH_MAX} deep");
+            let description = format!("The types at path '{path}' are nested more than {DEPTH_MAX} levels deep");
             return self.add("NESTED_TOO_DEEP", path, description, format!("{DEPTH_MAX}"));
         }
         self.known.insert((reader, writer), Vec::new());
@@ -128,7 +128,7 @@ impl Check<'_> {
             (Some(writer), None) => self.nodes(&field.node, &writer.node, &inside(path, "type")),
             (Some(_), Some(_)) => {
                 let description = format!(
-                    "The field '{}' at path '{path}' in the {} schema stands for more than one field of the {} schema",
+                    "The field '{}' at path '{path}' in the {} schema matches more than one field of the {} schema",
                     field.name, self.roles.reader, self.roles.writer
                 );
                 self.add("READER_FIELD_AMBIGUOUS", path, description, field.name.clone());

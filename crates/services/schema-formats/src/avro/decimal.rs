@@ -41,7 +41,7 @@ pub(super) fn from_text(text: &str, scale: usize, precision: usize) -> Result<Ve
     let digits = scaled_digits(text, scale)?;
     if digits.len() > precision.min(DIGITS_MAX) {
         let whole = precision.min(DIGITS_MAX).saturating_sub(scale);
-        return Err(Invalid(format!("{text} has more than {whole} digits before the point")));
+        return Err(Invalid(format!("{text} has more than {whole} digits before the decimal point")));
     }
     let mut bytes = vec![0; digits.len() / 2 + 1];
     for digit in digits {
@@ -74,7 +74,7 @@ fn scaled_digits(text: &str, scale: usize) -> Result<Vec<u8>, Invalid> {
     for _ in missing..0 {
         // Only zeros may be cut off, or the number would change.
         if !matches!(digits.pop(), None | Some(b'0')) {
-            return Err(Invalid(format!("{text} has more than {scale} digits after the point")));
+            return Err(Invalid(format!("{text} has more than {scale} digits after the decimal point")));
         }
     }
     let leading = digits.iter().take_while(|digit| **digit == b'0').count();

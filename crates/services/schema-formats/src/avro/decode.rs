@@ -18,7 +18,7 @@ pub(super) fn decode_part(schema: &Schema, node: &Node, bytes: &[u8]) -> Result<
     let value = decoder.value(node, 0)?;
     match decoder.rest.len() {
         0 => Ok(value),
-        left => Err(Invalid(format!("{left} bytes are left after the value: it was written with another schema"))),
+        left => Err(Invalid(format!("{left} bytes remain after the value: it was written with a different schema"))),
     }
 }
 
@@ -31,16 +31,16 @@ struct Decoder<'a> {
 impl<'a> Decoder<'a> {
     fn value(&mut self, node: &Node, depth: usize) -> Result<Value, Invalid> {
         if depth > DEPTH_MAX {
-            return Err(Invalid(format!("values are nested more than {DEPTH_MAX} deep")));
+            return Err(Invalid(format!("values are nested more than {DEPTH_MAX} levels deep")));
         }
         self.values_left =
-            self.values_left.checked_sub(1).ok_or_else(|| Invalid("it has too many empty values".to_owned()))?;
+            self.values_left.checked_sub(1).ok_or_else(|| Invalid("the data has too many empty values".to_owned()))?;
         Ok(match &node.kind {
             Kind::Null => Value::Null,
             Kind::Boolean => match self.take(1)?[0] {
                 0 => Value::Boolean(false),
                 1 => Value::Boolean(true),
-                other => return Err(Invalid(format!("{other} is no boolean"))),
+                other => return Err(Invalid(format!("{other} is not a valid boolean"))),
             },
             Kind::Int => Value::Int(self.int()?),
             Kind::Long => Value::Long(self.long()?),
@@ -120,21 +120,20 @@ impl<'a> Decoder<'a> {
     }
 
     fn take(&mut self, len: usize) -> Result<&'a [u8], Invalid> {
-        let (taken, rest) = self
-            .rest
-            .split_at_checked(len)
-            .ok_or_else(|| Invalid(format!("{len} bytes are wanted and {} are left", self.rest.len())))?;
+        let (taken, rest) = self.rest.split_at_checked(len).ok_or_else(|| {
+            Invalid(format!("unexpected end of data: needed {len} bytes, but {} remain", self.rest.len()))
+        })?;
         self.rest = rest;
         Ok(taken)
     }
 
     fn array<const N: usize>(&mut self) -> Result<[u8; N], Invalid> {
-        Ok(self.take(N)?.try_into().expect("as long as asked for"))
+        Ok(self.take(N)?.try_into().expect("the slice has the requested length"))
     }
 
     fn int(&mut self) -> Result<i32, Invalid> {
         let value = self.long()?;
-        i32::try_from(value).map_err(|_| Invalid(format!("{value} is no int")))
+        i32::try_from(value).map_err(|_| Invalid(format!("{value} is out of range for an int")))
     }
 
     fn long(&mut self) -> Result<i64, Invalid> {

@@ -32,16 +32,18 @@ struct Encoder<'a> {
 impl Encoder<'_> {
     fn value(&mut self, node: &Node, json: &Json, depth: usize) -> Result<(), Invalid> {
         if depth > DEPTH_MAX {
-            return Err(Invalid(format!("values are nested more than {DEPTH_MAX} deep")));
+            return Err(Invalid(format!("values are nested more than {DEPTH_MAX} levels deep")));
         }
-        self.values_left =
-            self.values_left.checked_sub(1).ok_or_else(|| Invalid(format!("it has more than {VALUES_MAX} values")))?;
+        self.values_left = self
+            .values_left
+            .checked_sub(1)
+            .ok_or_else(|| Invalid(format!("the data has more than {VALUES_MAX} values")))?;
         let carried = match self.form.is_for_people() {
             true => Logical::of(self.schema, node).carried(json)?,
             false => None,
         };
         let json = carried.as_ref().unwrap_or(json);
-        let wrong = || Invalid(format!("{} is expected, not {}", node.name(self.schema), short(json)));
+        let wrong = || Invalid(format!("expected {}, found {}", node.name(self.schema), short(json)));
         match (&node.kind, json) {
             (Kind::Null, Json::Null) => {}
             (Kind::Boolean, Json::Bool(value)) => self.out.push(u8::from(*value)),
@@ -145,7 +147,7 @@ impl Encoder<'_> {
         }
         Err(Invalid(match reasons.len() {
             1..=3 => reasons.join("; "),
-            _ => format!("{} fits none of the {} types of the union", short(json), branches.len()),
+            _ => format!("{} matches none of the union's {} types", short(json), branches.len()),
         }))
     }
 

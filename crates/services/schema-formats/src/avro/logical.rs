@@ -89,7 +89,7 @@ impl Logical {
                 Ok(value)
             }
             (Logical::Decimal { scale, .. }, to @ Logical::Decimal { .. }, Value::Bytes(bytes)) => {
-                let wide = || Invalid("a decimal has too many digits to be given another scale".to_owned());
+                let wide = || Invalid("a decimal has too many digits to be rescaled".to_owned());
                 to.decimal(&decimal::to_text(&bytes, scale).ok_or_else(wide)?).map(Value::Bytes)
             }
             (Logical::Plain | Logical::Uuid, _, value) | (_, Logical::Plain | Logical::Uuid, value) => Ok(value),
@@ -99,7 +99,7 @@ impl Logical {
 
     /// The bytes of a decimal of this type.
     fn decimal(self, text: &str) -> Result<Vec<u8>, Invalid> {
-        let Logical::Decimal { scale, precision, size } = self else { unreachable!("asked of decimals only") };
+        let Logical::Decimal { scale, precision, size } = self else { unreachable!("only called for decimals") };
         let bytes = decimal::from_text(text, scale, precision)?;
         let Some(size) = size else { return Ok(bytes) };
         decimal::widened(&bytes, size).ok_or_else(|| Invalid(format!("{text} does not fit into {size} bytes")))
@@ -147,7 +147,7 @@ impl Logical {
                 let text = number.to_string();
                 let digits = text.chars().filter(char::is_ascii_digit).count();
                 if number.is_f64() && digits > SURE_DIGITS {
-                    return Err(Invalid(format!("{text} may have lost digits: write the number as a text")));
+                    return Err(Invalid(format!("{text} may have lost precision: write the number as a text string")));
                 }
                 letters(self.decimal(&text)?)
             }

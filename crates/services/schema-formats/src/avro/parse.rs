@@ -20,12 +20,12 @@ pub(super) fn parse(text: &str, imports: &[Import]) -> Result<Schema, Invalid> {
     }
     let imported = parser.names.len();
     let root = parser.node(&json(text)?, None)?;
-    let names = parser.names.into_iter().map(|named| named.expect("a type is whole when its parent is")).collect();
+    let names = parser.names.into_iter().map(|named| named.expect("a type is complete once its parent is")).collect();
     Ok(Schema { names, imported, root })
 }
 
 fn json(text: &str) -> Result<Json, Invalid> {
-    serde_json::from_str(text).map_err(|error| Invalid(format!("it is not JSON: {error}")))
+    serde_json::from_str(text).map_err(|error| Invalid(format!("the schema is not JSON: {error}")))
 }
 
 #[derive(Default)]
@@ -66,7 +66,7 @@ impl Parser {
                 other => format!("{:?}", std::mem::discriminant(other)),
             };
             if seen.contains(&name) {
-                return Err(Invalid("Duplicate in union: each type may stand there once".to_owned()));
+                return Err(Invalid("Duplicate in union: each type may appear only once".to_owned()));
             }
             seen.push(name);
         }
@@ -133,7 +133,7 @@ impl Parser {
         };
         let mut fields: Vec<Field> = Vec::with_capacity(items.len());
         for item in items {
-            let Json::Object(item) = item else { return Err(Invalid(format!("a field is no object: {item}"))) };
+            let Json::Object(item) = item else { return Err(Invalid(format!("a field is not a JSON object: {item}"))) };
             let field = self.field(item, space)?;
             if fields.iter().any(|other| other.name == field.name) {
                 return Err(Invalid(format!("Duplicate field {} in record", field.name)));
@@ -155,7 +155,7 @@ impl Parser {
         if let Some(order) = &order
             && !["ascending", "descending", "ignore"].contains(&order.as_str())
         {
-            return Err(Invalid(format!("field {name} has no such order: {order}")));
+            return Err(Invalid(format!("field {name} has an invalid order: {order}")));
         }
         Ok(Field {
             name: name.to_owned(),
@@ -231,12 +231,12 @@ fn string<'a>(object: &'a Object, name: &str) -> Result<Option<&'a str>, Invalid
     match object.get(name) {
         None | Some(Json::Null) => Ok(None),
         Some(Json::String(text)) => Ok(Some(text)),
-        Some(other) => Err(Invalid(format!("`{name}` is no text: {other}"))),
+        Some(other) => Err(Invalid(format!("`{name}` is not a string: {other}"))),
     }
 }
 
 fn strings(object: &Object, name: &str) -> Result<Vec<String>, Invalid> {
-    let wrong = || Invalid(format!("`{name}` is no list of texts"));
+    let wrong = || Invalid(format!("`{name}` is not a list of strings"));
     match object.get(name) {
         None => Ok(Vec::new()),
         Some(Json::Array(items)) => {

@@ -26,7 +26,8 @@ struct Resolver<'a> {
 impl Resolver<'_> {
     fn value(&self, reader: &Node, writer: &Node, value: Value) -> Result<Value, Invalid> {
         let left = self.steps_left.get().checked_sub(1);
-        self.steps_left.set(left.ok_or_else(|| Invalid("too many branches of unions have to be tried".to_owned()))?);
+        self.steps_left
+            .set(left.ok_or_else(|| Invalid("schema resolution has too many union branches to try".to_owned()))?);
         if let (Value::Union(branch, inner), Kind::Union(branches)) = (&value, &writer.kind) {
             return self.value(reader, &branches[*branch], Value::clone(inner));
         }
@@ -51,9 +52,9 @@ impl Resolver<'_> {
             (value @ Value::String(_), Kind::String, _) => value,
             (value @ Value::Bytes(_), Kind::Bytes, Kind::Bytes) => value,
             (Value::String(value), Kind::Bytes, _) => Value::Bytes(value.into_bytes()),
-            (Value::Bytes(value), Kind::String, Kind::Bytes) => {
-                Value::String(String::from_utf8(value).map_err(|_| Invalid("the bytes are no UTF-8".to_owned()))?)
-            }
+            (Value::Bytes(value), Kind::String, Kind::Bytes) => Value::String(
+                String::from_utf8(value).map_err(|_| Invalid("the bytes are not valid UTF-8".to_owned()))?,
+            ),
             (Value::Array(items), Kind::Array(reader), Kind::Array(writer)) => {
                 let items = items.into_iter().map(|item| self.value(reader, writer, item));
                 Value::Array(items.collect::<Result<_, _>>()?)
@@ -88,7 +89,7 @@ impl Resolver<'_> {
                 return Ok(Value::Union(index, Box::new(value)));
             }
         }
-        Err(Invalid(format!("no branch of the reader's union takes {name}")))
+        Err(Invalid(format!("no branch of the reader's union matches {name}")))
     }
 
     fn named(&self, reader: usize, writer: usize, value: Value) -> Result<Value, Invalid> {
@@ -123,7 +124,7 @@ impl Resolver<'_> {
             let at = |Invalid(why): Invalid| Invalid(format!("field {}: {why}", field.name));
             let value = match source {
                 Some(index) => {
-                    let value = values[index].take().expect("a written field has one reader");
+                    let value = values[index].take().expect("each writer field maps to one reader field");
                     self.value(&field.node, &written[index].node, value).map_err(at)?
                 }
                 None => self.default(field).map_err(at)?,
@@ -134,7 +135,10 @@ impl Resolver<'_> {
     }
 
     fn default(&self, field: &Field) -> Result<Value, Invalid> {
-        let json = field.default.as_ref().ok_or_else(|| Invalid("it was not written and has no default".to_owned()))?;
+        let json = field
+            .default
+            .as_ref()
+            .ok_or_else(|| Invalid("the field is missing from the writer's schema and has no default".to_owned()))?;
         let bytes = super::encode::encode_default(self.reader, &field.node, json)?;
         super::decode::decode_part(self.reader, &field.node, &bytes)
     }
@@ -157,10 +161,7 @@ fn sources(fields: &[Field], written: &[Field]) -> Result<Vec<Option<usize>>, In
         let is_of_another = |name: &String| fields.iter().any(|field| field.name == *name);
         let rival = field.aliases.iter().find(|alias| place(alias).is_some() && !is_of_another(alias));
         if let (Some(_), Some(rival)) = (&source, rival) {
-            return Err(Invalid(format!(
-                "both {rival} and {} were written, and one field stands for both",
-                field.name
-            )));
+            return Err(Invalid(format!("writer fields {rival} and {} both map to the same reader field", field.name)));
         }
     }
     Ok(sources)

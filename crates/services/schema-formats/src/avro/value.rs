@@ -84,7 +84,7 @@ pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: Form) -
                 };
                 Json::Object(fields.iter().zip(values).map(entry).collect())
             }
-            Body::Enum { .. } | Body::Fixed { .. } => unreachable!("a record's value has a record's schema"),
+            Body::Enum { .. } | Body::Fixed { .. } => unreachable!("a record value has a record schema"),
         },
         (Value::Union(branch, inner), Kind::Union(branches)) => {
             let node = &branches[*branch];
@@ -95,7 +95,7 @@ pub(super) fn to_json(schema: &Schema, node: &Node, value: &Value, form: Form) -
             }
         }
         (Value::Array(_) | Value::Map(_) | Value::Record(_) | Value::Union(..), _) => {
-            unreachable!("a value is shown under the schema that it was read with")
+            unreachable!("a value is formatted with the schema that it was read with")
         }
     }
 }

@@ -52,7 +52,7 @@ impl<'a> Check<'a> {
 
     fn shapes(&mut self, new: &Shape<'a>, old: &Shape<'a>, path: &str) {
         if self.depth > DEPTH_MAX || self.comparisons_left == 0 {
-            return self.add("TOO_LARGE_TO_COMPARE", path, "is nested too deep, or has too many combinations");
+            return self.add("TOO_LARGE_TO_COMPARE", path, "is nested too deeply or has too many combinations");
         }
         self.depth += 1;
         self.comparisons_left -= 1;
@@ -84,12 +84,12 @@ impl<'a> Check<'a> {
                 if !old.iter().all(|value| new.contains(value)) {
                     let is_narrower = new.iter().all(|value| old.contains(value));
                     let reason = if is_narrower { "ENUM_ARRAY_NARROWED" } else { "ENUM_ARRAY_CHANGED" };
-                    self.add(reason, path, "lacks values of the enum");
+                    self.add(reason, path, "is missing enum values");
                 }
             }
             (Shape::Const(new), Shape::Const(old)) if new == old => {}
             (Shape::Not(new), Shape::Not(old)) => self.negations(*new, *old, path),
-            _ => self.add("TYPE_CHANGED", path, "has another type"),
+            _ => self.add("TYPE_CHANGED", path, "has a different type"),
         }
     }
 
@@ -143,7 +143,7 @@ impl<'a> Check<'a> {
         }
         if how == Combination::All || self.found.len() > before {
             self.found.truncate(before);
-            self.add("TYPE_CHANGED", path, "has another type");
+            self.add("TYPE_CHANGED", path, "has a different type");
         }
     }
 
@@ -157,7 +157,7 @@ impl<'a> Check<'a> {
     ) {
         // A value that fits one of the branches, or all of them, fits any of them. No other change is sure to hold.
         if reader != writer && reader != Combination::Any {
-            return self.add("COMBINED_TYPE_CHANGED", path, "is another kind of combination");
+            return self.add("COMBINED_TYPE_CHANGED", path, "uses a different kind of combination");
         }
         let (reason, what) = match writer {
             Combination::All if reader == Combination::All && new.len() > old.len() => {

@@ -163,7 +163,7 @@ impl Schema {
             "" => Some(from),
             _ => self.documents.iter().position(is_meant).or_else(|| self.ends_with(name)),
         };
-        let document = document.ok_or_else(|| Invalid(format!("no reference is named {name}, as $ref wants")))?;
+        let document = document.ok_or_else(|| Invalid(format!("cannot resolve $ref: no reference is named {name}")))?;
         let root = &self.documents[document].json;
         let json = match fragment {
             "" => Some(root),
@@ -171,7 +171,7 @@ impl Schema {
             anchor => anchored(root, anchor),
         };
         json.map(|json| Place { document, json })
-            .ok_or_else(|| Invalid(format!("there is nothing at {reference}, which a $ref names")))
+            .ok_or_else(|| Invalid(format!("there is nothing at {reference}, which is the target of a $ref")))
     }
 
     /// A `$ref` that is resolved against `$id` ends with the name of the reference.
@@ -233,7 +233,7 @@ fn check_place(schema: &Schema, place: Place<'_>) -> Result<(), Invalid> {
     let object = match place.json {
         Json::Bool(_) => return Ok(()),
         Json::Object(object) => object,
-        other => return Err(Invalid(format!("a schema is an object, true or false, not {other}"))),
+        other => return Err(Invalid(format!("a schema must be an object, true or false, not {other}"))),
     };
     if object.get("$ref").is_some_and(Json::is_string) {
         schema.follow(place)?;

@@ -30,7 +30,7 @@ struct Validator<'a> {
 impl<'a> Validator<'a> {
     fn value(&mut self, place: Place<'a>, value: &Json, at: &str) -> Valid {
         if self.depth > DEPTH_MAX || self.steps_left == 0 {
-            return Err("the schema refers to itself too often to be checked".to_owned());
+            return Err("the schema is too recursive to validate against".to_owned());
         }
         self.depth += 1;
         self.steps_left -= 1;
@@ -47,12 +47,12 @@ impl<'a> Validator<'a> {
             _ => return Err(format!("{} is not allowed", shown(at))),
         };
         if let Some(keyword) = NOT_CHECKED.iter().find(|keyword| schema.contains_key(**keyword)) {
-            return Err(format!("the schema has {keyword}, which cannot be checked here"));
+            return Err(format!("the schema uses {keyword}, which the validator does not support"));
         }
         is_of_type(schema, value, at)?;
         if schema.get("enum").and_then(Json::as_array).is_some_and(|values| !values.iter().any(|one| equal(one, value)))
         {
-            return Err(format!("{} is none of the values of the enum", shown(at)));
+            return Err(format!("{} is not one of the enum values", shown(at)));
         }
         if schema.get("const").is_some_and(|one| !equal(one, value)) {
             return Err(format!("{} has to be {}", shown(at), schema["const"]));
@@ -83,13 +83,13 @@ impl<'a> Validator<'a> {
                 }
             }
             match fitting {
-                0 => return Err(format!("{} fits nothing of {keyword}: {why}", shown(at))),
-                2.. if is_one => return Err(format!("{} fits more than one of oneOf", shown(at))),
+                0 => return Err(format!("{} matches no subschema of {keyword}: {why}", shown(at))),
+                2.. if is_one => return Err(format!("{} matches more than one subschema of oneOf", shown(at))),
                 _ => {}
             }
         }
         if schema.get("not").is_some_and(|inner| self.value(place.inside(inner), value, at).is_ok()) {
-            return Err(format!("{} is what `not` excludes", shown(at)));
+            return Err(format!("{} matches the schema excluded by `not`", shown(at)));
         }
         if let Some(condition) = schema.get("if") {
             let branch = if self.value(place.inside(condition), value, at).is_ok() { "then" } else { "else" };
@@ -104,7 +104,7 @@ impl<'a> Validator<'a> {
         check_count(schema, ["minItems", "maxItems"], items.len(), "items", at)?;
         let is_repeated = |(index, item): (usize, &Json)| items[..index].iter().any(|other| equal(other, item));
         if schema.get("uniqueItems") == Some(&Json::Bool(true)) && items.iter().enumerate().any(is_repeated) {
-            return Err(format!("{} has an item twice", shown(at)));
+            return Err(format!("{} has duplicate items", shown(at)));
         }
         let (first, rest) = match (schema.get("prefixItems"), schema.get("items")) {
             (Some(Json::Array(first)), rest) => (first.as_slice(), rest),
@@ -121,7 +121,7 @@ impl<'a> Validator<'a> {
             let limit =
                 |keyword: &str| schema.get(keyword).and_then(Json::as_u64).and_then(|n| usize::try_from(n).ok());
             if count < limit("minContains").unwrap_or(1) || limit("maxContains").is_some_and(|max| count > max) {
-                return Err(format!("{} has {count} of the items that `contains` wants", shown(at)));
+                return Err(format!("{} has {count} items matching `contains`, outside the allowed range", shown(at)));
             }
         }
         Ok(())
@@ -196,7 +196,7 @@ fn check_number(schema: &Object, number: f64, at: &str) -> Valid {
     ];
     match wrong.iter().find(|(_, is_wrong)| *is_wrong) {
         None => Ok(()),
-        Some((keyword, _)) => Err(format!("{} is against {keyword} {}", shown(at), schema[*keyword])),
+        Some((keyword, _)) => Err(format!("{} violates {keyword} {}", shown(at), schema[*keyword])),
     }
 }
 
@@ -225,8 +225,8 @@ fn check_required(names: Option<&Json>, object: &Object, at: &str) -> Valid {
 }
 
 fn is_match(pattern: &str, text: &str) -> Result<bool, String> {
-    let pattern =
-        regex::Regex::new(pattern).map_err(|error| format!("the schema's pattern cannot be checked: {error}"))?;
+    let pattern = regex::Regex::new(pattern)
+        .map_err(|error| format!("the schema's pattern is invalid or unsupported: {error}"))?;
     Ok(pattern.is_match(text))
 }
 

@@ -90,7 +90,7 @@ impl Check {
         }
         let is_kept = |oneof: &OneofDescriptor| reader.oneofs().any(|other| other.name() == oneof.name());
         if oneof_of(old).is_some_and(|oneof| is_kept(&oneof)) {
-            self.say("ONEOF_FIELD_REMOVED", path, "lacks a field of a oneof");
+            self.say("ONEOF_FIELD_REMOVED", path, "lacks a oneof field");
         }
     }
 
@@ -144,7 +144,7 @@ impl Check {
             _ => false,
         };
         if is_refused {
-            self.say("FIELD_NUMERIC_LABEL_CHANGED", path, "has another label of a field");
+            self.say("FIELD_NUMERIC_LABEL_CHANGED", path, "has a different field label");
         }
     }
 
@@ -154,7 +154,7 @@ impl Check {
                 self.later(new, old, path.to_owned());
             }
             (Kind::Message(_), Kind::Message(_)) => {
-                self.say("FIELD_NAMED_TYPE_CHANGED", path, "has another message as the type of a field");
+                self.say("FIELD_NAMED_TYPE_CHANGED", path, "has a field with a different message type");
             }
             (Kind::Message(_), _) | (_, Kind::Message(_)) => self.kind_changed(path),
             (new, old) if encoding(&new) == encoding(&old) => {}
@@ -169,7 +169,7 @@ impl Check {
     }
 
     fn kind_changed(&mut self, path: &str) {
-        self.say("FIELD_KIND_CHANGED", path, "has another kind of field");
+        self.say("FIELD_KIND_CHANGED", path, "has a different kind of field");
     }
 
     fn say(&mut self, reason: &'static str, path: &str, what: &str) {

@@ -38,7 +38,7 @@ impl NewSchema {
     /// # Errors
     /// When a part of it is of another kind.
     pub fn from_json(json: &Json) -> Result<NewSchema, Refusal> {
-        let wrong = |name: &str| Refusal::new(400, format!("`{name}` has a value of the wrong kind"));
+        let wrong = |name: &str| Refusal::new(400, format!("`{name}` has a value of the wrong type"));
         let part = |name: &str| json.get(name).filter(|value| !value.is_null());
         let text =
             |name: &str| part(name).map(|v| v.as_str().map(str::to_owned).ok_or_else(|| wrong(name))).transpose();
@@ -182,7 +182,7 @@ impl State {
         }
         let next = || self.highest.get(context).copied().unwrap_or(0).checked_add(1);
         let id = id.or_else(|| self.id_of(context, guid)).or_else(next);
-        let id = id.ok_or_else(|| Refusal::new(50001, "all ids are taken"))?;
+        let id = id.ok_or_else(|| Refusal::new(50001, "no schema IDs are left"))?;
         let mut records = Vec::new();
         if context != subject::DEFAULT_CONTEXT && !self.contexts.contains(context) {
             let key = Key::Context { context: context.to_owned() };

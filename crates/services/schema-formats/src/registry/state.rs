@@ -287,7 +287,9 @@ impl State {
                 found.push(Import { name: reference.name.clone(), text: version.text.clone() });
             } else if seen.insert(place) {
                 if seen.len() > IMPORTS_MAX {
-                    return Err(Refusal::invalid(format!("the schema refers to more than {IMPORTS_MAX} others")));
+                    return Err(Refusal::invalid(format!(
+                        "the schema references more than {IMPORTS_MAX} other schemas"
+                    )));
                 }
                 stack.push((reference, true));
                 stack.extend(version.references.iter().rev().map(|reference| (reference, false)));

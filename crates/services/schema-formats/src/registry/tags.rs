@@ -19,7 +19,7 @@ impl State {
         let version = self.version(name, which, false)?;
         if version.kind != SchemaType::Avro {
             let what = format!(
-                "tags are only kept inside Avro schemas, not {}: put them into the metadata",
+                "inline tags are supported only in Avro schemas, not {}: put them in the metadata",
                 version.kind.name()
             );
             return Err(Refusal::invalid(what));
@@ -29,8 +29,8 @@ impl State {
         for (list, is_added) in [("tagsToRemove", false), ("tagsToAdd", true)] {
             for change in request.get(list).and_then(Json::as_array).into_iter().flatten() {
                 let path = change.pointer("/schemaEntity/entityPath").and_then(Json::as_str).unwrap_or_default();
-                let entity =
-                    find(&mut json, "", path).ok_or_else(|| Refusal::invalid(format!("the schema has no '{path}'")))?;
+                let entity = find(&mut json, "", path)
+                    .ok_or_else(|| Refusal::invalid(format!("path '{path}' not found in the schema")))?;
                 let tags = change.get("tags").and_then(Json::as_array).cloned().unwrap_or_default();
                 set(entity, &tags, is_added);
             }

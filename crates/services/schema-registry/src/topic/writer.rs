@@ -78,10 +78,10 @@ impl Writer {
             self.producer = None;
             if Instant::now() >= deadline {
                 self.unsure = None;
-                let refusal = Refusal::new(50001, format!("the change could not be written to {TOPIC}: {why}"));
+                let refusal = Refusal::new(50001, format!("failed to write the change to {TOPIC}: {why}"));
                 return vec![Err(refusal); changes.len()];
             }
-            tracing::debug!(why, "changes of the schema registry are decided again");
+            tracing::debug!(why, "retrying schema registry changes");
             tokio::time::sleep(Duration::from_millis(self.rng.next_u64() % longest_pause_ms)).await;
             longest_pause_ms = PAUSE_MAX_MS.min(2 * longest_pause_ms);
         }
@@ -117,7 +117,7 @@ impl Writer {
 
     /// Writes records in one transaction; returns the offset of the last one.
     async fn write(&mut self, records: &[Record], replies: &[Reply]) -> Result<i64, Error> {
-        let producer = self.producer.as_ref().expect("taken over before");
+        let producer = self.producer.as_ref().expect("the producer was initialized at takeover");
         producer.begin()?;
         let mut last = None;
         for record in records {

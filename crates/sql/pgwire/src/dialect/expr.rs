@@ -259,7 +259,7 @@ impl Compiler<'_> {
                 return Ok(Code::new(scope.columns[place].of, move |env| {
                     let mut env = env;
                     for _ in 0..depth {
-                        env = env.outer.expect("a query within another has its row");
+                        env = env.outer.expect("a subquery has an outer row");
                     }
                     Ok(env.row[place].clone())
                 }));

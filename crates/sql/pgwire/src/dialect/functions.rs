@@ -364,7 +364,7 @@ impl Compiler<'_> {
         let name = last_name(&function.name);
         if let Some(WindowType::WindowSpec(window)) = &function.over {
             if name != "row_number" {
-                return unsupported(format!("{name} OVER is not there; row_number is"));
+                return unsupported(format!("{name} OVER is not supported; only row_number is"));
             }
             let parts = window.partition_by.iter().map(|part| self.expr(part, scope)).collect::<Result<_>>()?;
             let by = self.sorted_by(&window.order_by, scope)?;
@@ -474,13 +474,17 @@ pub(super) fn call_with(name: &str, arguments: Vec<Code>) -> Result<Code> {
     match name {
         "coalesce" | "greatest" | "least" | "nullif" | "ifnull" => return chosen(name, arguments),
         "unnest" => {
-            let Some(array) = arguments.into_iter().next() else { return refuse("42883", "unnest takes an array") };
+            let Some(array) = arguments.into_iter().next() else {
+                return refuse("42883", "unnest requires an array argument");
+            };
             let array = if array.of == Kind::UNKNOWN { array.cast(Kind::TEXT.array()) } else { array };
             let (of, run) = (array.of.item().unwrap_or(Kind::TEXT), array.run);
             return Ok(Code { is_set: true, ..Code::new(of, move |env| run(env)) });
         }
         "generate_subscripts" => {
-            let Some(array) = arguments.into_iter().next() else { return refuse("42883", "it takes an array") };
+            let Some(array) = arguments.into_iter().next() else {
+                return refuse("42883", "generate_subscripts requires an array argument");
+            };
             // Vectors are counted from 0.
             let first = i64::from(!matches!(array.of, Kind::INT2VECTOR | Kind::OIDVECTOR));
             let run = move |env: &Env<'_>| {

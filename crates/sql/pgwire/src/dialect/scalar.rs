@@ -112,7 +112,7 @@ pub(super) fn calculate(operator: &str, a: &Datum, b: &Datum, of: Kind) -> Resul
         "/" => x / y,
         "%" => x % y,
         "^" => x.powf(y),
-        _ => return refuse("42883", format!("there is no operator {operator} for these")),
+        _ => return refuse("42883", format!("there is no operator {operator} for these types")),
     }))
 }
 

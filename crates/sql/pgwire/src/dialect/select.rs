@@ -246,7 +246,7 @@ impl<'c> Compiler<'c> {
         let is_distinct = match &select.distinct {
             None | Some(Distinct::All) => false,
             Some(Distinct::Distinct) => true,
-            Some(Distinct::On(_)) => return unsupported("DISTINCT ON is not there; write DISTINCT"),
+            Some(Distinct::On(_)) => return unsupported("DISTINCT ON is not supported; use DISTINCT"),
         };
         let steps = Steps { from, tests, groups, is_grouped, having, codes, keys, is_distinct, windows };
         Ok(Selected { columns, run: Rc::new(move |env| steps.run(env)) })
@@ -403,7 +403,7 @@ impl Steps {
                 groups.push(Vec::new());
                 last = Some(key);
             }
-            groups.last_mut().expect("one was added").push(row);
+            groups.last_mut().expect("a group was just added").push(row);
         }
         Ok(groups)
     }
@@ -420,7 +420,7 @@ impl Steps {
             self.keys.iter().map(key).collect::<Result<Vec<Datum>>>()
         };
         if made.len() > ROWS_MAX {
-            return refuse("54000", "there are more than 5,000,000 rows; write a condition");
+            return refuse("54000", "there are more than 5,000,000 rows; add a condition");
         }
         if !self.codes.iter().any(|code| code.is_set) {
             let keys = keys(&row)?;

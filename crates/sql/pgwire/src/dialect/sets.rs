@@ -161,7 +161,7 @@ impl Compiler<'_> {
                     rows.push([&one[..], &vec![Datum::Null; widths.1]].concat());
                 }
                 if rows.len() > ROWS_MAX {
-                    return refuse("54000", "this join has more than 5,000,000 rows; write a condition");
+                    return refuse("54000", "this join produces more than 5,000,000 rows; add a condition");
                 }
             }
             if let (true, Some(rights)) = (keeps_right, &once) {
@@ -185,7 +185,7 @@ impl Compiler<'_> {
         let same = |name: &str| -> Result<Code> {
             let place = |columns: &[Named]| columns.iter().position(|column| column.name == name);
             let (Some(a), Some(b)) = (place(left), place(right)) else {
-                return refuse("42703", format!("column \"{name}\" is not on both sides of the join"));
+                return refuse("42703", format!("column \"{name}\" must exist on both sides of the join"));
             };
             let b = left.len() + b;
             Ok(Code::new(Kind::BOOL, move |env| {
@@ -226,7 +226,7 @@ impl Compiler<'_> {
                 };
                 Ok(Node { columns, run: node.run })
             }
-            other => unsupported(format!("{other} gives no rows here")),
+            other => unsupported(format!("{other} is not supported as a row source")),
         }
     }
 
@@ -343,7 +343,7 @@ impl Compiler<'_> {
                 };
                 Ok(Node { columns, run: Rc::new(run) })
             }
-            other => unsupported(format!("{other} gives no rows here")),
+            other => unsupported(format!("{other} is not supported as a row source")),
         }
     }
 
@@ -474,5 +474,5 @@ fn recur(env: &Env<'_>, first: &Node, next: &Node, number: usize, is_all: bool) 
         all.extend(found.iter().cloned());
         last = Rc::new(found);
     }
-    refuse("54001", "this query finds rows without end")
+    refuse("54001", "the recursive query exceeded the iteration limit")
 }

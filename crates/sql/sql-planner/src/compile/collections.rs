@@ -10,7 +10,7 @@ impl Compiler<'_> {
     pub(super) fn field(&mut self, at: usize, a: &Expression, name: &str) -> Result<(Kind, Type)> {
         let a = self.compile(a)?;
         let Type::Struct(fields) = &a.of else {
-            return refuse(at, format!("-> reads a field of a STRUCT, and this is {}", a.of));
+            return refuse(at, format!("-> requires a STRUCT, not {}", a.of));
         };
         let Some(found) = fields.iter().position(|(known, _)| known == name) else {
             let known: Vec<&str> = fields.iter().map(|(name, _)| name.as_str()).collect();
@@ -26,7 +26,7 @@ impl Compiler<'_> {
             Written::Array(items) => {
                 let (items, of) = self.alike(items)?;
                 if of == Type::Null {
-                    return refuse(at, "an array of nothing has no type; write CAST(NULL AS INT) for an item");
+                    return refuse(at, "cannot infer the array's type; add a typed element such as CAST(NULL AS INT)");
                 }
                 (Kind::Array(items), Type::array(of))
             }
@@ -34,7 +34,7 @@ impl Compiler<'_> {
                 let (keys, values): (Vec<_>, Vec<_>) = pairs.iter().cloned().unzip();
                 let ((keys, key), (values, value)) = (self.alike(&keys)?, self.alike(&values)?);
                 if key == Type::Null || value == Type::Null {
-                    return refuse(at, "a map of nothing has no type; write a pair: MAP('a' := 1)");
+                    return refuse(at, "cannot infer the map's type; add a typed entry such as MAP('a' := 1)");
                 }
                 (Kind::Map(keys.into_iter().zip(values).collect()), Type::map(key, value))
             }
@@ -50,7 +50,7 @@ impl Compiler<'_> {
                 }
                 (Kind::Struct(values), Type::Struct(names.into()))
             }
-            _ => return refuse(at, "this cannot stand here"),
+            _ => return refuse(at, "this expression is not allowed here"),
         };
         Ok(Expr { kind, of })
     }

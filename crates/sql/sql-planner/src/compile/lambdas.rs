@@ -24,7 +24,7 @@ impl Compiler<'_> {
         let items: Vec<Type> = match &collection.of {
             Type::Array(of) => vec![(**of).clone()],
             Type::Map(key, value) => vec![(**key).clone(), (**value).clone()],
-            of => return refuse(at, format!("{name} walks over an ARRAY or a MAP, and this is {of}")),
+            of => return refuse(at, format!("{name} requires an ARRAY or a MAP, not {of}")),
         };
         let is_map = items.len() == 2;
         let wanted = if walk == Walk::Transform && is_map || walk == Walk::Reduce { 2 } else { 1 };
@@ -58,7 +58,7 @@ impl Compiler<'_> {
             Walk::Filter => {
                 let body = self.lambda(&rest[0], &items)?;
                 if body.of != Type::Boolean {
-                    return refuse(rest[0].at, format!("this has to be true or false, and it is {}", body.of));
+                    return refuse(rest[0].at, format!("the lambda must return BOOLEAN, not {}", body.of));
                 }
                 (vec![body], values[0].of.clone())
             }
@@ -80,7 +80,7 @@ impl Compiler<'_> {
         };
         if names.len() != parameters.len() {
             let (found, wanted) = (names.len(), parameters.len());
-            return refuse(written.at, format!("this lambda gets {wanted} values, and it names {found}"));
+            return refuse(written.at, format!("this lambda must have {wanted} parameters, but has {found}"));
         }
         let outer = self.locals.len();
         self.locals.extend(names.iter().cloned().zip(parameters.iter().cloned()));

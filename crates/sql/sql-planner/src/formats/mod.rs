@@ -96,7 +96,7 @@ impl Format {
                 Some(known) => Format::WithSchema(known),
                 None => {
                     let known = format!("JSON, DELIMITED, KAFKA, {} or NONE", WITH_SCHEMA.join(", "));
-                    return refuse(at, format!("there is no format {other}; write {known}"));
+                    return refuse(at, format!("there is no format {other}; use {known}"));
                 }
             },
         })
@@ -126,7 +126,7 @@ impl Format {
     pub(crate) fn served(self, at: usize, has_registry: bool) -> Result<Format> {
         match self {
             Format::WithSchema(name) if self.needs_registry() && !has_registry => {
-                let message = format!("{name} needs a schema registry; write JSON, DELIMITED or KAFKA");
+                let message = format!("{name} requires a schema registry; use JSON, DELIMITED or KAFKA");
                 Err(crate::Refused::unsupported(at, message))
             }
             other => Ok(other),
@@ -194,29 +194,37 @@ impl Layout {
         let what = if is_key { "key" } else { "value" };
         let Layout { format, columns, .. } = self;
         if is_key && let Some((name, of)) = columns.iter().find(|(_, of)| has_map(of)) {
-            return refuse(at, format!("{name} is {of}, and a MAP cannot be a key: its bytes have no order"));
+            return refuse(at, format!("{name} is {of}, but a MAP cannot be a key: its serialized order is undefined"));
         }
         match format {
-            Format::None if !columns.is_empty() => {
-                refuse(at, format!("NONE is for no {what} at all; write {}_FORMAT = 'JSON'", what.to_uppercase()))
-            }
+            Format::None if !columns.is_empty() => refuse(
+                at,
+                format!("format NONE does not allow {what} columns; use {}_FORMAT = 'JSON'", what.to_uppercase()),
+            ),
             Format::Kafka => match &columns[..] {
                 [] => Ok(()),
                 [(name, of)] => match kafka::has(of) {
                     true => Ok(()),
-                    false => refuse(at, format!("{name} is {of}, which KAFKA does not have; write FORMAT = 'JSON'")),
+                    false => refuse(
+                        at,
+                        format!("{name} is {of}, which the KAFKA format does not support; use FORMAT = 'JSON'"),
+                    ),
                 },
                 _ => {
                     let count = columns.len();
-                    refuse(at, format!("KAFKA holds one {what} column, and there are {count}; write FORMAT = 'JSON'"))
+                    refuse(at, format!("the KAFKA format supports one {what} column, not {count}; use FORMAT = 'JSON'"))
                 }
             },
             Format::Delimited(_) => match columns.iter().find(|(_, of)| !delimited::has(of)) {
-                Some((name, of)) => refuse(at, format!("{name} is {of}, which has no place in DELIMITED; write JSON")),
+                Some((name, of)) => {
+                    refuse(at, format!("{name} is {of}, which the DELIMITED format does not support; use JSON"))
+                }
                 None => Ok(()),
             },
             Format::Json => match columns.iter().find(|(_, of)| has_odd_map(of)) {
-                Some((name, of)) => refuse(at, format!("{name} is {of}, and in JSON a MAP's keys have to be STRING")),
+                Some((name, of)) => {
+                    refuse(at, format!("{name} is {of}, but the JSON format requires MAP keys to be STRING"))
+                }
                 None => Ok(()),
             },
             Format::WithSchema(PROTOBUF_NOSR) => self.check_written(at),
@@ -278,7 +286,7 @@ impl Layout {
             return Ok(self.encode(values));
         };
         let in_subject =
-            |why: String| format!("a record cannot be written by the schema of {}: {why}", schemas.subject);
+            |why: String| format!("a record cannot be written with the schema of subject {}: {why}", schemas.subject);
         let target = schemas.target().map_err(|error| in_subject(error.into()))?;
         let data = match &self.columns[..] {
             // Serializers write a single null as no bytes at all.

@@ -77,7 +77,7 @@ impl Registry {
         let schema = self.schemas.by_id(id)?.ok_or_else(unknown)?;
         let message = match (&*schema, &options.full_name) {
             (Schema::Protobuf(schema), Some(name)) => {
-                let unknown = || format!("schema {id} has no message {name}; name one that it has");
+                let unknown = || format!("schema {id} has no message {name}; specify a message that it defines");
                 schema.indexes(name).ok_or_else(unknown)?
             }
             (Schema::Protobuf(_), None) => vec![0],
@@ -172,7 +172,7 @@ impl TopicSchemas {
         if id.is_none() {
             id = registry.schemas.latest_id(&self.subject)?;
         }
-        let fix = "register one, or declare the topic with PARTITIONS to have it made from the columns";
+        let fix = "register one, or declare the topic with PARTITIONS to generate it from the columns";
         let id = id.ok_or_else(|| format!("the subject has no schema; {fix}"))?;
         let codec = registry.named(id, &self.options)?;
         Ok(Target { prefix: codec.prefix(id), codec })

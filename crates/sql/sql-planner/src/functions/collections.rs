@@ -6,67 +6,76 @@ use crate::value::Value;
 use std::collections::BTreeSet;
 
 pub(super) const ALL: &[Function] = &[
-    Function::new("AS_VALUE", "T -> T", "a key column's value, to keep it in the value, too", |a, _| {
-        a.first().cloned()
-    })
-    .with_null(),
-    Function::new("COALESCE", "T, T.. -> T", "the first that is not NULL", |a, _| {
+    Function::new("AS_VALUE", "T -> T", "copies a key column into the record value", |a, _| a.first().cloned())
+        .with_null(),
+    Function::new("COALESCE", "T, T.. -> T", "the first non-NULL argument", |a, _| {
         a.iter().find(|value| !value.is_null()).cloned()
     })
     .with_null(),
-    Function::new("IFNULL", "T, T -> T", "the first, or the second where it is NULL", |a, _| {
+    Function::new("IFNULL", "T, T -> T", "the first argument, or the second if the first is NULL", |a, _| {
         a.iter().find(|value| !value.is_null()).cloned()
     })
     .with_null(),
-    Function::new("NULLIF", "T, T -> T", "the first, but NULL where both are equal", |a, _| {
+    Function::new("NULLIF", "T, T -> T", "NULL if the arguments are equal, otherwise the first", |a, _| {
         a.first().filter(|first| **first != a[1]).cloned()
     })
     .with_null(),
-    Function::new("ARRAY_LENGTH", "ARRAY<T> -> INT", "how many items there are", |a, _| {
+    Function::new("ARRAY_LENGTH", "ARRAY<T> -> INT", "the number of elements", |a, _| {
         Some(Value::Int(items(&a[0])?.len() as i32))
     }),
-    Function::new("ARRAY_CONTAINS", "ARRAY<T>, T -> BOOLEAN", "if an item is there", |a, _| {
+    Function::new("ARRAY_CONTAINS", "ARRAY<T>, T -> BOOLEAN", "whether the array contains the value", |a, _| {
         Some(items(&a[0])?.contains(&a[1]).into())
     })
     .with_null(),
-    Function::new("ARRAY_DISTINCT", "ARRAY<T> -> ARRAY<T>", "each item once", |a, _| {
+    Function::new("ARRAY_DISTINCT", "ARRAY<T> -> ARRAY<T>", "the distinct elements", |a, _| {
         Some(distinct(items(&a[0])?.iter()))
     }),
     Function::new(
         "ARRAY_EXCEPT",
         "ARRAY<T>, ARRAY<T> -> ARRAY<T>",
-        "each item that the other does not have",
+        "the distinct elements of the first array that are not in the second",
         |a, _| {
             let other: BTreeSet<&Value> = items(&a[1])?.iter().collect();
             Some(distinct(items(&a[0])?.iter().filter(|item| !other.contains(item))))
         },
     ),
-    Function::new("ARRAY_INTERSECT", "ARRAY<T>, ARRAY<T> -> ARRAY<T>", "each item that both have", |a, _| {
-        let other: BTreeSet<&Value> = items(&a[1])?.iter().collect();
-        Some(distinct(items(&a[0])?.iter().filter(|item| other.contains(item))))
-    }),
-    Function::new("ARRAY_UNION", "ARRAY<T>, ARRAY<T> -> ARRAY<T>", "each item that one of both has", |a, _| {
-        Some(distinct(items(&a[0])?.iter().chain(items(&a[1])?)))
-    }),
-    Function::new("ARRAY_CONCAT", "ARRAY<T>, ARRAY<T> -> ARRAY<T>", "the items of both", |a, _| {
+    Function::new(
+        "ARRAY_INTERSECT",
+        "ARRAY<T>, ARRAY<T> -> ARRAY<T>",
+        "the distinct elements that are in both arrays",
+        |a, _| {
+            let other: BTreeSet<&Value> = items(&a[1])?.iter().collect();
+            Some(distinct(items(&a[0])?.iter().filter(|item| other.contains(item))))
+        },
+    ),
+    Function::new(
+        "ARRAY_UNION",
+        "ARRAY<T>, ARRAY<T> -> ARRAY<T>",
+        "the distinct elements that are in either array",
+        |a, _| Some(distinct(items(&a[0])?.iter().chain(items(&a[1])?))),
+    ),
+    Function::new("ARRAY_CONCAT", "ARRAY<T>, ARRAY<T> -> ARRAY<T>", "the concatenation of both arrays", |a, _| {
         let all: Vec<Value> = a.iter().filter_map(items).flatten().cloned().collect();
         if a.iter().all(Value::is_null) { None } else { Some(all.into()) }
     })
     .with_null(),
-    Function::new("ARRAY_REMOVE", "ARRAY<T>, T -> ARRAY<T>", "all items but those that equal this one", |a, _| {
-        Some(items(&a[0])?.iter().filter(|item| **item != a[1]).cloned().collect::<Vec<_>>().into())
-    })
+    Function::new(
+        "ARRAY_REMOVE",
+        "ARRAY<T>, T -> ARRAY<T>",
+        "the array without the elements equal to the value",
+        |a, _| Some(items(&a[0])?.iter().filter(|item| **item != a[1]).cloned().collect::<Vec<_>>().into()),
+    )
     .with_null(),
-    Function::new("ARRAY_MAX", "ARRAY<T> -> T", "the greatest item", |a, _| {
+    Function::new("ARRAY_MAX", "ARRAY<T> -> T", "the largest element", |a, _| {
         items(&a[0])?.iter().filter(|item| !item.is_null()).max().cloned()
     }),
-    Function::new("ARRAY_MIN", "ARRAY<T> -> T", "the least item", |a, _| {
+    Function::new("ARRAY_MIN", "ARRAY<T> -> T", "the smallest element", |a, _| {
         items(&a[0])?.iter().filter(|item| !item.is_null()).min().cloned()
     }),
     Function::new(
         "ARRAY_SORT",
         "ARRAY<T>, STRING? -> ARRAY<T>",
-        "the items in order, or in the other with 'DESC'",
+        "the elements in ascending order, or descending with 'DESC'",
         |a, _| {
             let (mut nulls, mut sorted): (Vec<Value>, Vec<Value>) =
                 items(&a[0])?.iter().cloned().partition(Value::is_null);
@@ -81,7 +90,7 @@ pub(super) const ALL: &[Function] = &[
     Function::new(
         "SLICE",
         "ARRAY<T>, INT, INT -> ARRAY<T>",
-        "the items from one place to another, counted from 1",
+        "the elements between two positions, counted from 1",
         |a, _| {
             let items = items(&a[0])?;
             let place = |at: usize| Some(usize::try_from(i64_at(a, at)?).unwrap_or(0).min(items.len()));
@@ -92,7 +101,7 @@ pub(super) const ALL: &[Function] = &[
     Function::new(
         "GENERATE_SERIES",
         "INT, INT, INT? -> ARRAY<INT>; BIGINT, BIGINT, INT? -> ARRAY<BIGINT>",
-        "the numbers from one to another, with steps",
+        "the numbers from start to end, with an optional step",
         series,
     ),
     Function::new("MAP_KEYS", "MAP<K, V> -> ARRAY<K>", "the keys", |a, _| {
@@ -101,25 +110,35 @@ pub(super) const ALL: &[Function] = &[
     Function::new("MAP_VALUES", "MAP<K, V> -> ARRAY<V>", "the values", |a, _| {
         Some(pairs(&a[0])?.iter().map(|(_, value)| value.clone()).collect::<Vec<_>>().into())
     }),
-    Function::new("MAP_UNION", "MAP<K, V>, MAP<K, V> -> MAP<K, V>", "the entries of both; the second wins", |a, _| {
-        if a.iter().all(Value::is_null) {
-            return None;
-        }
-        Some(Value::map(a.iter().filter_map(pairs).flatten().cloned()))
-    })
+    Function::new(
+        "MAP_UNION",
+        "MAP<K, V>, MAP<K, V> -> MAP<K, V>",
+        "the entries of both maps; the second wins for duplicate keys",
+        |a, _| {
+            if a.iter().all(Value::is_null) {
+                return None;
+            }
+            Some(Value::map(a.iter().filter_map(pairs).flatten().cloned()))
+        },
+    )
     .with_null(),
-    Function::new("AS_MAP", "ARRAY<K>, ARRAY<V> -> MAP<K, V>", "keys and their values in one", |a, _| {
+    Function::new("AS_MAP", "ARRAY<K>, ARRAY<V> -> MAP<K, V>", "a map built from arrays of keys and values", |a, _| {
         Some(Value::map(items(&a[0])?.iter().cloned().zip(items(&a[1])?.iter().cloned())))
     }),
-    Function::new("ENTRIES", "MAP<K, V>, BOOLEAN -> ARRAY<STRUCT<K K, V V>>", "an array of keys and values", |a, _| {
-        let entry = |(key, value): &(Value, Value)| Value::Struct(vec![key.clone(), value.clone()].into());
-        Some(pairs(&a[0])?.iter().map(entry).collect::<Vec<_>>().into())
-    }),
-    Function::new("EXPLODE", "ARRAY<T> -> T", "a row for each item", |a, _| a.first().cloned()).rows(),
+    Function::new(
+        "ENTRIES",
+        "MAP<K, V>, BOOLEAN -> ARRAY<STRUCT<K K, V V>>",
+        "an array of the map's key-value pairs",
+        |a, _| {
+            let entry = |(key, value): &(Value, Value)| Value::Struct(vec![key.clone(), value.clone()].into());
+            Some(pairs(&a[0])?.iter().map(entry).collect::<Vec<_>>().into())
+        },
+    ),
+    Function::new("EXPLODE", "ARRAY<T> -> T", "one row per element", |a, _| a.first().cloned()).rows(),
     Function::new(
         "CUBE_EXPLODE",
         "ARRAY<T> -> ARRAY<T>",
-        "a row for each choice of items, with NULL for the others",
+        "one row per combination of elements, with NULL for those omitted",
         cube,
     )
     .growing(cube_bytes)

@@ -10,81 +10,94 @@ use jiff::tz::TimeZone;
 const DAY: i64 = 86_400_000;
 
 pub(super) const ALL: &[Function] = &[
-    Function::new("DATEADD", "UNIT, INT, DATE -> DATE", "a later day", |a, _| add(a, 1)),
-    Function::new("DATESUB", "UNIT, INT, DATE -> DATE", "an earlier day", |a, _| add(a, -1)),
-    Function::new("TIMEADD", "UNIT, INT, TIME -> TIME", "a later time of day", |a, _| add(a, 1)),
-    Function::new("TIMESUB", "UNIT, INT, TIME -> TIME", "an earlier time of day", |a, _| add(a, -1)),
-    Function::new("TIMESTAMPADD", "UNIT, INT, TIMESTAMP -> TIMESTAMP", "a later moment", |a, _| add(a, 1)),
-    Function::new("TIMESTAMPSUB", "UNIT, INT, TIMESTAMP -> TIMESTAMP", "an earlier moment", |a, _| add(a, -1)),
+    Function::new("DATEADD", "UNIT, INT, DATE -> DATE", "adds an interval to a date", |a, _| add(a, 1)),
+    Function::new("DATESUB", "UNIT, INT, DATE -> DATE", "subtracts an interval from a date", |a, _| add(a, -1)),
+    Function::new("TIMEADD", "UNIT, INT, TIME -> TIME", "adds an interval to a time", |a, _| add(a, 1)),
+    Function::new("TIMESUB", "UNIT, INT, TIME -> TIME", "subtracts an interval from a time", |a, _| add(a, -1)),
+    Function::new("TIMESTAMPADD", "UNIT, INT, TIMESTAMP -> TIMESTAMP", "adds an interval to a timestamp", |a, _| {
+        add(a, 1)
+    }),
+    Function::new(
+        "TIMESTAMPSUB",
+        "UNIT, INT, TIMESTAMP -> TIMESTAMP",
+        "subtracts an interval from a timestamp",
+        |a, _| add(a, -1),
+    ),
     Function::new(
         "CONVERT_TZ",
         "TIMESTAMP, STRING, STRING -> TIMESTAMP",
-        "what clocks show, from one zone in another",
+        "converts a timestamp from one time zone to another",
         |a, _| convert_zone(i64_at(a, 0)?, &zone(str_at(a, 1))?, &zone(str_at(a, 2))?).map(Value::Timestamp),
     ),
-    Function::new("FORMAT_DATE", "DATE, STRING -> STRING", "a day as text, by a pattern such as yyyy-MM-dd", |a, _| {
-        format(i64_at(a, 0)?.checked_mul(DAY)?, a, 1)
-    }),
     Function::new(
-        "FORMAT_TIME",
-        "TIME, STRING -> STRING",
-        "a time of day as text, by a pattern such as HH:mm",
-        |a, _| format(i64_at(a, 0)?, a, 1),
+        "FORMAT_DATE",
+        "DATE, STRING -> STRING",
+        "formats a date using a pattern such as yyyy-MM-dd",
+        |a, _| format(i64_at(a, 0)?.checked_mul(DAY)?, a, 1),
     ),
+    Function::new("FORMAT_TIME", "TIME, STRING -> STRING", "formats a time using a pattern such as HH:mm", |a, _| {
+        format(i64_at(a, 0)?, a, 1)
+    }),
     Function::new(
         "FORMAT_TIMESTAMP",
         "TIMESTAMP, STRING, STRING? -> STRING",
-        "a moment as text, by a pattern, in a zone",
+        "formats a timestamp using a pattern and, optionally, a zone",
         |a, _| format(i64_at(a, 0)?, a, 1),
     ),
-    Function::new("PARSE_DATE", "STRING, STRING -> DATE", "reads a day by a pattern", |a, _| {
+    Function::new("PARSE_DATE", "STRING, STRING -> DATE", "parses a date using a pattern", |a, _| {
         // Text after the day does no harm, as in other engines.
         let (millis, _) = Pattern::new(str_at(a, 1)).ok()?.read_start(str_at(a, 0), &TimeZone::UTC)?;
         Some(Value::Date(i32::try_from(millis.div_euclid(DAY)).ok()?))
     }),
-    Function::new("PARSE_TIME", "STRING, STRING -> TIME", "reads a time of day by a pattern", |a, _| {
+    Function::new("PARSE_TIME", "STRING, STRING -> TIME", "parses a time using a pattern", |a, _| {
         Some(Value::Time(i32::try_from(read(a)?.rem_euclid(DAY)).ok()?))
     }),
     Function::new(
         "PARSE_TIMESTAMP",
         "STRING, STRING, STRING? -> TIMESTAMP",
-        "reads a moment by a pattern, in a zone",
+        "parses a timestamp using a pattern and, optionally, a zone",
         |a, _| read(a).map(Value::Timestamp),
     ),
-    Function::new("DATETOSTRING", "INT, STRING -> STRING", "days since 1970 as text, by a pattern", |a, _| {
-        format(i64_at(a, 0)?.checked_mul(DAY)?, a, 1)
-    }),
-    Function::new("STRINGTODATE", "STRING, STRING -> INT", "reads days since 1970 by a pattern", |a, _| {
-        Some(Value::Int(i32::try_from(read(a)?.div_euclid(DAY)).ok()?))
-    }),
+    Function::new(
+        "DATETOSTRING",
+        "INT, STRING -> STRING",
+        "formats days since the Unix epoch using a pattern",
+        |a, _| format(i64_at(a, 0)?.checked_mul(DAY)?, a, 1),
+    ),
+    Function::new(
+        "STRINGTODATE",
+        "STRING, STRING -> INT",
+        "parses a date into days since the Unix epoch using a pattern",
+        |a, _| Some(Value::Int(i32::try_from(read(a)?.div_euclid(DAY)).ok()?)),
+    ),
     Function::new(
         "TIMESTAMPTOSTRING",
         "BIGINT, STRING, STRING? -> STRING",
-        "milliseconds since 1970 as text, by a pattern",
+        "formats epoch milliseconds as a string using a pattern",
         |a, _| format(i64_at(a, 0)?, a, 1),
     ),
     Function::new(
         "STRINGTOTIMESTAMP",
         "STRING, STRING, STRING? -> BIGINT",
-        "reads milliseconds since 1970 by a pattern",
+        "parses a string into epoch milliseconds using a pattern",
         |a, _| read(a).map(Value::BigInt),
     ),
-    Function::new("UNIX_DATE", "DATE -> INT", "days since 1970, today's without a date", |a, _| {
+    Function::new("UNIX_DATE", "DATE -> INT", "days since the Unix epoch; defaults to the current date", |a, _| {
         Some(Value::Int(i64_at(a, 0)? as i32))
     }),
     Function::new(
         "UNIX_TIMESTAMP",
         "TIMESTAMP -> BIGINT",
-        "milliseconds since 1970, now's without a moment",
+        "milliseconds since the Unix epoch; defaults to the current time",
         |a, _| i64_at(a, 0).map(Value::BigInt),
     ),
     Function::new(
         "FROM_UNIXTIME",
         "BIGINT -> TIMESTAMP",
-        "the moment so many milliseconds after 1970 began",
+        "converts milliseconds since the Unix epoch to a timestamp",
         |a, _| i64_at(a, 0).map(Value::Timestamp),
     ),
-    Function::new("FROM_DAYS", "INT -> DATE", "the day so many days after 1970 began", |a, _| {
+    Function::new("FROM_DAYS", "INT -> DATE", "converts days since the Unix epoch to a date", |a, _| {
         Some(Value::Date(i64_at(a, 0)? as i32))
     }),
 ];

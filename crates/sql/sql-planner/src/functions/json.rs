@@ -9,14 +9,14 @@ pub(super) const ALL: &[Function] = &[
     Function::new(
         "EXTRACTJSONFIELD",
         "STRING, STRING -> STRING",
-        "what stands at a path such as $.items[0].name",
+        "the value at a JSON path such as $.items[0].name",
         |a, _| shown(extract(str_at(a, 0), str_at(a, 1))?),
     ),
-    Function::new("IS_JSON_STRING", "STRING -> BOOLEAN", "if a text is JSON", |a, _| {
+    Function::new("IS_JSON_STRING", "STRING -> BOOLEAN", "whether a text value is valid JSON", |a, _| {
         let mut reader = Reader::new(str_at(a, 0));
         Some((reader.skip().is_ok() && reader.is_at_end()).into())
     }),
-    Function::new("JSON_ARRAY_CONTAINS", "STRING, T -> BOOLEAN", "if an array has an item", |a, _| {
+    Function::new("JSON_ARRAY_CONTAINS", "STRING, T -> BOOLEAN", "whether a JSON array contains a value", |a, _| {
         let of = match &a[1] {
             Value::Text(_) => Type::String,
             Value::Boolean(_) => Type::Boolean,
@@ -29,25 +29,25 @@ pub(super) const ALL: &[Function] = &[
         Some(items(str_at(a, 0))?.iter().any(|item| compact(item) == wanted).into())
     })
     .with_null(),
-    Function::new("JSON_ARRAY_LENGTH", "STRING -> INT", "how many items an array has", |a, _| {
+    Function::new("JSON_ARRAY_LENGTH", "STRING -> INT", "the length of a JSON array", |a, _| {
         Some(Value::Int(items(str_at(a, 0))?.len() as i32))
     }),
     Function::new("JSON_ITEMS", "STRING -> ARRAY<STRING>", "the items of an array, each as JSON", |a, _| {
         Some(items(str_at(a, 0))?.into_iter().map(|item| Value::from(compact(item))).collect::<Vec<_>>().into())
     }),
-    Function::new("JSON_KEYS", "STRING -> ARRAY<STRING>", "the names in an object", |a, _| {
+    Function::new("JSON_KEYS", "STRING -> ARRAY<STRING>", "the keys of a JSON object", |a, _| {
         Some(fields(str_at(a, 0))?.into_iter().map(|(name, _)| Value::from(name)).collect::<Vec<_>>().into())
     }),
     Function::new(
         "JSON_RECORDS",
         "STRING -> MAP<STRING, STRING>",
-        "the names in an object with their values",
+        "the keys and values of a JSON object, as a map",
         |a, _| {
             let pair = |(name, raw): (String, &str)| Some((name.into(), shown(raw)?));
             Some(Value::map(fields(str_at(a, 0))?.into_iter().filter_map(pair)))
         },
     ),
-    Function::new("JSON_CONCAT", "STRING, STRING.. -> STRING", "arrays or objects in one", |a, _| concat(a))
+    Function::new("JSON_CONCAT", "STRING, STRING.. -> STRING", "concatenates JSON arrays or objects", |a, _| concat(a))
         .growing(total_len),
 ];
 

@@ -7,7 +7,7 @@ use crate::types::Type;
 use crate::value::Value;
 
 pub(super) const ALL: &[Function] = &[
-    Function::new("ABS", "N -> N", "without its sign", |a, _| {
+    Function::new("ABS", "N -> N", "the absolute value", |a, _| {
         Some(match &a[0] {
             Value::Int(number) => Value::Int(number.wrapping_abs()),
             Value::BigInt(number) => Value::BigInt(number.wrapping_abs()),
@@ -16,18 +16,18 @@ pub(super) const ALL: &[Function] = &[
             _ => return None,
         })
     }),
-    Function::new("CEIL", "N -> N", "the next whole number up", |a, _| whole(&a[0], f64::ceil, Rounding::Ceiling)),
-    Function::new("FLOOR", "N -> N", "the next whole number down", |a, _| whole(&a[0], f64::floor, Rounding::Floor)),
+    Function::new("CEIL", "N -> N", "rounds up to a whole number", |a, _| whole(&a[0], f64::ceil, Rounding::Ceiling)),
+    Function::new("FLOOR", "N -> N", "rounds down to a whole number", |a, _| whole(&a[0], f64::floor, Rounding::Floor)),
     Function::new(
         "ROUND",
         "BIGINT -> BIGINT; DOUBLE -> BIGINT; D -> D; DOUBLE, INT -> DOUBLE; D, INT -> D",
-        "the nearest number with so many digits after the point",
+        "rounds to the given number of decimal places",
         |a, of| rounded(a, of, Rounding::HalfUp),
     ),
     Function::new(
         "TRUNC",
         "BIGINT -> BIGINT; DOUBLE -> BIGINT; D -> D; DOUBLE, INT -> DOUBLE; D, INT -> D",
-        "cut off after so many digits after the point",
+        "truncates to the given number of decimal places",
         |a, of| rounded(a, of, Rounding::Down),
     ),
     Function::new("SIGN", "DOUBLE -> INT", "-1, 0 or 1", |a, _| {
@@ -36,20 +36,27 @@ pub(super) const ALL: &[Function] = &[
     }),
     Function::new("SQRT", "DOUBLE -> DOUBLE", "the square root", |a, _| Some(f64_at(a, 0).sqrt().into())),
     Function::new("CBRT", "DOUBLE -> DOUBLE", "the cube root", |a, _| Some(f64_at(a, 0).cbrt().into())),
-    Function::new("EXP", "DOUBLE -> DOUBLE", "e to this power", |a, _| Some(f64_at(a, 0).exp().into())),
+    Function::new("EXP", "DOUBLE -> DOUBLE", "e raised to the given power", |a, _| Some(f64_at(a, 0).exp().into())),
     Function::new("LN", "DOUBLE -> DOUBLE", "the natural logarithm", |a, _| Some(f64_at(a, 0).ln().into())),
     Function::new(
         "LOG",
         "DOUBLE -> DOUBLE; DOUBLE, DOUBLE -> DOUBLE",
-        "the natural logarithm; with two, the first is the base",
+        "the natural logarithm; with two arguments, the first is the base",
         log,
     ),
-    Function::new("POWER", "DOUBLE, DOUBLE -> DOUBLE", "the first to the power of the second", |a, _| {
-        Some(f64_at(a, 0).powf(f64_at(a, 1)).into())
-    }),
+    Function::new(
+        "POWER",
+        "DOUBLE, DOUBLE -> DOUBLE",
+        "the first argument raised to the power of the second",
+        |a, _| Some(f64_at(a, 0).powf(f64_at(a, 1)).into()),
+    ),
     Function::new("PI", "-> DOUBLE", "3.14159..", |_, _| Some(std::f64::consts::PI.into())),
-    Function::new("DEGREES", "DOUBLE -> DOUBLE", "an angle in degrees", |a, _| Some(f64_at(a, 0).to_degrees().into())),
-    Function::new("RADIANS", "DOUBLE -> DOUBLE", "an angle in radians", |a, _| Some(f64_at(a, 0).to_radians().into())),
+    Function::new("DEGREES", "DOUBLE -> DOUBLE", "converts radians to degrees", |a, _| {
+        Some(f64_at(a, 0).to_degrees().into())
+    }),
+    Function::new("RADIANS", "DOUBLE -> DOUBLE", "converts degrees to radians", |a, _| {
+        Some(f64_at(a, 0).to_radians().into())
+    }),
     Function::new("SIN", "DOUBLE -> DOUBLE", "the sine", |a, _| Some(f64_at(a, 0).sin().into())),
     Function::new("COS", "DOUBLE -> DOUBLE", "the cosine", |a, _| Some(f64_at(a, 0).cos().into())),
     Function::new("TAN", "DOUBLE -> DOUBLE", "the tangent", |a, _| Some(f64_at(a, 0).tan().into())),
@@ -63,18 +70,18 @@ pub(super) const ALL: &[Function] = &[
     Function::new("SINH", "DOUBLE -> DOUBLE", "the hyperbolic sine", |a, _| Some(f64_at(a, 0).sinh().into())),
     Function::new("COSH", "DOUBLE -> DOUBLE", "the hyperbolic cosine", |a, _| Some(f64_at(a, 0).cosh().into())),
     Function::new("TANH", "DOUBLE -> DOUBLE", "the hyperbolic tangent", |a, _| Some(f64_at(a, 0).tanh().into())),
-    Function::new("GREATEST", "T, T.. -> T", "the greatest; NULL is left out", |a, _| {
+    Function::new("GREATEST", "T, T.. -> T", "the largest value, ignoring NULLs", |a, _| {
         a.iter().filter(|value| !value.is_null()).max().cloned()
     })
     .with_null(),
-    Function::new("LEAST", "T, T.. -> T", "the least; NULL is left out", |a, _| {
+    Function::new("LEAST", "T, T.. -> T", "the smallest value, ignoring NULLs", |a, _| {
         a.iter().filter(|value| !value.is_null()).min().cloned()
     })
     .with_null(),
     Function::new(
         "GEO_DISTANCE",
         "DOUBLE, DOUBLE, DOUBLE, DOUBLE, STRING? -> DOUBLE",
-        "the way between two places, given by latitude and longitude, in KM or MILES",
+        "the distance between two latitude/longitude points, in KM or MILES",
         geo_distance,
     )
     .with_null(),

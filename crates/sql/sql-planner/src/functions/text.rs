@@ -9,19 +9,27 @@ use regex::Regex;
 use std::cell::RefCell;
 
 pub(super) const ALL: &[Function] = &[
-    Function::new("LCASE", "STRING -> STRING", "in small letters", |a, _| Some(str_at(a, 0).to_lowercase().into())),
-    Function::new("LOWER", "STRING -> STRING", "in small letters", |a, _| Some(str_at(a, 0).to_lowercase().into())),
-    Function::new("UCASE", "STRING -> STRING", "in capital letters", |a, _| Some(str_at(a, 0).to_uppercase().into())),
-    Function::new("UPPER", "STRING -> STRING", "in capital letters", |a, _| Some(str_at(a, 0).to_uppercase().into())),
-    Function::new("TRIM", "STRING -> STRING", "without blanks around it", |a, _| Some(str_at(a, 0).trim().into())),
-    Function::new("INITCAP", "STRING -> STRING", "each word with a capital letter", |a, _| {
-        Some(initcap(str_at(a, 0)).into())
+    Function::new("LCASE", "STRING -> STRING", "converts to lowercase", |a, _| {
+        Some(str_at(a, 0).to_lowercase().into())
     }),
-    Function::new("LEN", "STRING -> INT; BYTES -> INT", "how many characters or bytes there are", length),
+    Function::new("LOWER", "STRING -> STRING", "converts to lowercase", |a, _| {
+        Some(str_at(a, 0).to_lowercase().into())
+    }),
+    Function::new("UCASE", "STRING -> STRING", "converts to uppercase", |a, _| {
+        Some(str_at(a, 0).to_uppercase().into())
+    }),
+    Function::new("UPPER", "STRING -> STRING", "converts to uppercase", |a, _| {
+        Some(str_at(a, 0).to_uppercase().into())
+    }),
+    Function::new("TRIM", "STRING -> STRING", "removes leading and trailing whitespace", |a, _| {
+        Some(str_at(a, 0).trim().into())
+    }),
+    Function::new("INITCAP", "STRING -> STRING", "capitalizes each word", |a, _| Some(initcap(str_at(a, 0)).into())),
+    Function::new("LEN", "STRING -> INT; BYTES -> INT", "the length in characters or bytes", length),
     Function::new(
         "CONCAT",
         "STRING, STRING.. -> STRING; BYTES, BYTES.. -> BYTES",
-        "all in one; NULL counts as nothing",
+        "concatenates the arguments, ignoring NULLs",
         |a, _| join(a, &Value::Null),
     )
     .growing(total_len)
@@ -29,7 +37,7 @@ pub(super) const ALL: &[Function] = &[
     Function::new(
         "CONCAT_WS",
         "STRING, STRING, STRING.. -> STRING; BYTES, BYTES, BYTES.. -> BYTES",
-        "all in one, with the first between them",
+        "concatenates the arguments, using the first as the separator",
         |a, _| if a[0].is_null() { None } else { join(&a[1..], &a[0]) },
     )
     .growing(|a| total_len(&a[1..]) + len_at(a, 0) * a.len())
@@ -37,80 +45,80 @@ pub(super) const ALL: &[Function] = &[
     Function::new(
         "SUBSTRING",
         "STRING, INT, INT? -> STRING; BYTES, INT, INT? -> BYTES",
-        "from a place on, counted from 1, or from the end with a negative one; and how many",
+        "the substring at a 1-based position (negative counts from the end), with optional length",
         substring,
     ),
     Function::new(
         "SPLIT",
         "STRING, STRING -> ARRAY<STRING>; BYTES, BYTES -> ARRAY<BYTES>",
-        "the parts at a delimiter",
+        "splits at a delimiter",
         split,
     )
     .growing(|a| if len_at(a, 1) == 0 { len_at(a, 0) * size_of::<Value>() } else { 0 }),
     Function::new(
         "SPLIT_TO_MAP",
         "STRING, STRING, STRING -> MAP<STRING, STRING>",
-        "entries at one delimiter, their keys and values at the other",
+        "splits into a map, using an entry delimiter and a key-value delimiter",
         split_to_map,
     ),
-    Function::new("REPLACE", "STRING, STRING, STRING -> STRING", "with another text for each place of one", |a, _| {
+    Function::new("REPLACE", "STRING, STRING, STRING -> STRING", "replaces every occurrence of a substring", |a, _| {
         Some(str_at(a, 0).replace(str_at(a, 1), str_at(a, 2)).into())
     })
     .growing(|a| str_at(a, 0).matches(str_at(a, 1)).count().saturating_mul(len_at(a, 2))),
     Function::new(
         "INSTR",
         "STRING, STRING, INT?, INT? -> INT",
-        "where a text stands, counted from 1; from which place on, and at which time",
+        "the 1-based position of a text value, with optional start position and occurrence",
         instr,
     ),
-    Function::new(
-        "LPAD",
-        "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES",
-        "filled up on the left",
-        |a, _| pad(a, true),
-    )
+    Function::new("LPAD", "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES", "pads on the left", |a, _| {
+        pad(a, true)
+    })
     .growing(padded_len),
-    Function::new(
-        "RPAD",
-        "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES",
-        "filled up on the right",
-        |a, _| pad(a, false),
-    )
+    Function::new("RPAD", "STRING, INT, STRING -> STRING; BYTES, INT, BYTES -> BYTES", "pads on the right", |a, _| {
+        pad(a, false)
+    })
     .growing(padded_len),
     Function::new("CHR", "INT -> STRING; STRING -> STRING", "the character of a number or of \\u0041", chr),
     Function::new(
         "FIELD",
         "STRING, STRING, STRING.. -> INT",
-        "which of the others equals the first; 0 for none",
+        "the position of the first argument among the others; 0 if not found",
         |a, _| {
             let at = a[1..].iter().position(|other| !other.is_null() && *other == a[0]);
             Some(Value::Int(at.map_or(0, |at| at as i32 + 1)))
         },
     )
     .with_null(),
-    Function::new("ELT", "INT, STRING, STRING.. -> STRING", "the one of the others with this number", |a, _| {
-        a.get(usize::try_from(i64_at(a, 0)?).ok().filter(|at| *at > 0)?).cloned()
-    })
+    Function::new(
+        "ELT",
+        "INT, STRING, STRING.. -> STRING",
+        "the string at the given position in the remaining arguments",
+        |a, _| a.get(usize::try_from(i64_at(a, 0)?).ok().filter(|at| *at > 0)?).cloned(),
+    )
     .with_null(),
-    Function::new("MASK", "STRING -> STRING", "X, x, n and - for letters, digits and the rest", |a, _| {
-        Some(str_at(a, 0).chars().map(masked).collect::<String>().into())
-    }),
-    Function::new("MASK_LEFT", "STRING, INT -> STRING", "its first characters masked", |a, _| {
+    Function::new(
+        "MASK",
+        "STRING -> STRING",
+        "masks letters with X or x, digits with n and other characters with -",
+        |a, _| Some(str_at(a, 0).chars().map(masked).collect::<String>().into()),
+    ),
+    Function::new("MASK_LEFT", "STRING, INT -> STRING", "masks the first n characters", |a, _| {
         mask_part(a, |at, _, n| at < n)
     }),
-    Function::new("MASK_RIGHT", "STRING, INT -> STRING", "its last characters masked", |a, _| {
+    Function::new("MASK_RIGHT", "STRING, INT -> STRING", "masks the last n characters", |a, _| {
         mask_part(a, |at, length, n| at + n >= length)
     }),
-    Function::new("MASK_KEEP_LEFT", "STRING, INT -> STRING", "masked but for its first characters", |a, _| {
+    Function::new("MASK_KEEP_LEFT", "STRING, INT -> STRING", "masks all but the first n characters", |a, _| {
         mask_part(a, |at, _, n| at >= n)
     }),
-    Function::new("MASK_KEEP_RIGHT", "STRING, INT -> STRING", "masked but for its last characters", |a, _| {
+    Function::new("MASK_KEEP_RIGHT", "STRING, INT -> STRING", "masks all but the last n characters", |a, _| {
         mask_part(a, |at, length, n| at + n < length)
     }),
     Function::new(
         "REGEXP_EXTRACT",
         "STRING, STRING, INT? -> STRING",
-        "what a pattern, or a group of it, finds first",
+        "the first match of a pattern or of one of its groups",
         |a, _| {
             let group = i64_at(a, 2).unwrap_or(0) as usize;
             with_regex(str_at(a, 0), |regex| Some(regex.captures(str_at(a, 1))?.get(group)?.as_str().into()))
@@ -119,7 +127,7 @@ pub(super) const ALL: &[Function] = &[
     Function::new(
         "REGEXP_EXTRACT_ALL",
         "STRING, STRING, INT? -> ARRAY<STRING>",
-        "all that a pattern, or a group of it, finds",
+        "all matches of a pattern or of one of its groups",
         |a, _| {
             let group = i64_at(a, 2).unwrap_or(0) as usize;
             with_regex(str_at(a, 0), |regex| {
@@ -130,34 +138,34 @@ pub(super) const ALL: &[Function] = &[
             })
         },
     ),
-    Function::new(
-        "REGEXP_REPLACE",
-        "STRING, STRING, STRING -> STRING",
-        "with another text for all that a pattern finds",
-        |a, _| with_regex(str_at(a, 1), |regex| Some(regex.replace_all(str_at(a, 0), str_at(a, 2)).as_ref().into())),
-    )
+    Function::new("REGEXP_REPLACE", "STRING, STRING, STRING -> STRING", "replaces every match of a pattern", |a, _| {
+        with_regex(str_at(a, 1), |regex| Some(regex.replace_all(str_at(a, 0), str_at(a, 2)).as_ref().into()))
+    })
     .growing(replaced_len),
     Function::new(
         "REGEXP_SPLIT_TO_ARRAY",
         "STRING, STRING -> ARRAY<STRING>",
-        "the parts between what a pattern finds",
+        "splits at each match of a pattern",
         |a, _| {
             with_regex(str_at(a, 1), |regex| {
                 Some(Value::from(regex.split(str_at(a, 0)).map(Value::from).collect::<Vec<_>>()))
             })
         },
     ),
-    Function::new("TO_BYTES", "STRING, STRING -> BYTES", "the bytes of hex, utf8, ascii or base64", |a, _| {
-        Some(Value::Bytes(decoded(str_at(a, 0), str_at(a, 1))?.into()))
-    }),
-    Function::new("FROM_BYTES", "BYTES, STRING -> STRING", "bytes as hex, utf8, ascii or base64", |a, _| {
+    Function::new(
+        "TO_BYTES",
+        "STRING, STRING -> BYTES",
+        "decodes a hex, utf8, ascii or base64 string to bytes",
+        |a, _| Some(Value::Bytes(decoded(str_at(a, 0), str_at(a, 1))?.into())),
+    ),
+    Function::new("FROM_BYTES", "BYTES, STRING -> STRING", "encodes bytes as hex, utf8, ascii or base64", |a, _| {
         let text = encoded(bytes_at(a, 0), str_at(a, 1))?;
         Some(if str_at(a, 1).eq_ignore_ascii_case("hex") { text.to_uppercase() } else { text }.into())
     }),
     Function::new(
         "ENCODE",
         "STRING, STRING, STRING -> STRING",
-        "from one of hex, utf8, ascii and base64 to another",
+        "converts between the hex, utf8, ascii and base64 encodings",
         |a, _| encoded(&decoded(str_at(a, 0), str_at(a, 1))?, str_at(a, 2)).map(Value::from),
     ),
     Function::new("INT_FROM_BYTES", "BYTES, STRING? -> INT", "four bytes as a number", |a, _| {
@@ -175,7 +183,7 @@ pub(super) const ALL: &[Function] = &[
     Function::new(
         "ARRAY_JOIN",
         "ARRAY<T>, STRING? -> STRING",
-        "all items in one text, with a comma or another text between",
+        "joins the elements into a string with a delimiter (default: comma)",
         |a, _| {
             let Value::Array(items) = &a[0] else { return None };
             let between = if a.len() > 1 { str_at(a, 1) } else { "," };

@@ -4,36 +4,41 @@ use super::{Function, str_at};
 use crate::value::Value;
 
 pub(super) const ALL: &[Function] = &[
-    Function::new("URL_ENCODE_PARAM", "STRING -> STRING", "as it may stand in an address", |a, _| {
+    Function::new("URL_ENCODE_PARAM", "STRING -> STRING", "URL-encodes a string", |a, _| {
         Some(encode(str_at(a, 0)).into())
     }),
-    Function::new("URL_DECODE_PARAM", "STRING -> STRING", "as it was before it stood in an address", |a, _| {
+    Function::new("URL_DECODE_PARAM", "STRING -> STRING", "decodes a URL-encoded string", |a, _| {
         decode(str_at(a, 0)).map(Value::from)
     }),
-    Function::new("URL_EXTRACT_PROTOCOL", "STRING -> STRING", "an address's protocol", |a, _| {
+    Function::new("URL_EXTRACT_PROTOCOL", "STRING -> STRING", "the protocol of a URL", |a, _| {
         Some(Url::read(str_at(a, 0))?.protocol.into())
     }),
-    Function::new("URL_EXTRACT_HOST", "STRING -> STRING", "an address's host", |a, _| {
+    Function::new("URL_EXTRACT_HOST", "STRING -> STRING", "the host of a URL", |a, _| {
         Some(Url::read(str_at(a, 0))?.host.into())
     }),
-    Function::new("URL_EXTRACT_PORT", "STRING -> INT", "an address's port", |a, _| {
+    Function::new("URL_EXTRACT_PORT", "STRING -> INT", "the port of a URL", |a, _| {
         Some(Value::Int(Url::read(str_at(a, 0))?.port?.parse().ok()?))
     }),
-    Function::new("URL_EXTRACT_PATH", "STRING -> STRING", "an address's path", |a, _| {
+    Function::new("URL_EXTRACT_PATH", "STRING -> STRING", "the path of a URL", |a, _| {
         Some(Url::read(str_at(a, 0))?.path.into())
     }),
-    Function::new("URL_EXTRACT_QUERY", "STRING -> STRING", "an address's query", |a, _| {
+    Function::new("URL_EXTRACT_QUERY", "STRING -> STRING", "the query string of a URL", |a, _| {
         Some(Url::read(str_at(a, 0))?.query?.into())
     }),
-    Function::new("URL_EXTRACT_FRAGMENT", "STRING -> STRING", "what stands after # in an address", |a, _| {
+    Function::new("URL_EXTRACT_FRAGMENT", "STRING -> STRING", "the fragment of a URL (after #)", |a, _| {
         Some(Url::read(str_at(a, 0))?.fragment?.into())
     }),
-    Function::new("URL_EXTRACT_PARAMETER", "STRING, STRING -> STRING", "a parameter of an address's query", |a, _| {
-        let mut parameters = Url::read(str_at(a, 0))?.query?.split('&');
-        let found =
-            parameters.find_map(|parameter| parameter.split_once('=').filter(|(name, _)| *name == str_at(a, 1)));
-        decode(found?.1).map(Value::from)
-    }),
+    Function::new(
+        "URL_EXTRACT_PARAMETER",
+        "STRING, STRING -> STRING",
+        "the value of a query parameter in a URL",
+        |a, _| {
+            let mut parameters = Url::read(str_at(a, 0))?.query?.split('&');
+            let found =
+                parameters.find_map(|parameter| parameter.split_once('=').filter(|(name, _)| *name == str_at(a, 1)));
+            decode(found?.1).map(Value::from)
+        },
+    ),
 ];
 
 struct Url<'a> {

@@ -175,7 +175,7 @@ impl Builder<'_> {
             }
             (Results::Flow(Flow::Rows(rows)), _) => Flow::Rows(rows.map_values(move |_, row| selected(row))),
             (Results::Windows(rows), windowing) => {
-                let windowing = windowing.expect("a window has its kind");
+                let windowing = windowing.expect("windowed results have a window type");
                 let bare = rows.to_stream().map(move |bounded, row: &Option<Row>| {
                     let key = bounded.map(|one| with_window(one.key.clone(), windowing, (one.start, one.end)));
                     (key, row.as_ref().map(&selected))
@@ -219,9 +219,9 @@ impl Builder<'_> {
 
     /// The newest window of each key. A window that is deleted takes its key away, unless there is a newer one.
     fn latest(&mut self, windows: &Relation) -> Flow {
-        let Flow::Rows(rows) = self.relation(windows) else { unreachable!("only tables have newest rows") };
+        let Flow::Rows(rows) = self.relation(windows) else { unreachable!("LATEST applies only to tables") };
         let place = |name: &str| windows.columns.iter().position(|column| column.name == name);
-        let (time, start) = place(PSEUDO[0]).zip(place(PSEUDO[3])).expect("rows with windows have both");
+        let (time, start) = place(PSEUDO[0]).zip(place(PSEUDO[3])).expect("windowed rows have both pseudocolumns");
         let (keys, windowing) = (Keys::new(windows), windows.window);
         let bare = move |key: Option<&Key>, row: &Option<Row>| {
             let key = key?;
@@ -375,7 +375,7 @@ fn windows(
     add: impl Fn(&Key, &Option<Row>, Row) -> Row + Send + Sync + 'static,
     store: String,
 ) -> KTable<Windowed<Key>, Row> {
-    let window = group.window.as_ref().expect("the caller has looked");
+    let window = group.window.as_ref().expect("the caller checked that the group has a window");
     let emit = if group.is_final { EmitStrategy::OnWindowClose } else { EmitStrategy::OnWindowUpdate };
     let grace = |size: Duration| match (window.grace, group.is_final) {
         (Some(grace), _) => grace,
@@ -438,7 +438,7 @@ fn streams(
     join: &Joined,
     both: impl Fn(Option<&Row>, Option<&Row>) -> Row + Clone + Send + Sync + 'static,
 ) -> Events {
-    let How::Streams(within) = &join.how else { unreachable!("only streams are joined within a time") };
+    let How::Streams(within) = &join.how else { unreachable!("only stream-stream joins use WITHIN") };
     let swaps = join.kind == JoinKind::Right;
     let (before, after) = if swaps { (within.after, within.before) } else { (within.before, within.after) };
     let windows = JoinWindows::of_time_difference(before.max(after)).before(before).after(after);

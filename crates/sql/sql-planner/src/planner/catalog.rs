@@ -326,12 +326,12 @@ impl Catalog {
             Statement::Alter { name, is_table, columns } => self.alter(&name, is_table, &columns),
             Statement::CreateType { name, if_not_exists, of } => {
                 if self.types.contains_key(&name.text) && !if_not_exists {
-                    return refuse(name.at, format!("there is a type {} already; DROP TYPE {0} first", name.text));
+                    return refuse(name.at, format!("a type named {} already exists; DROP TYPE {0} first", name.text));
                 }
                 let of = Type::resolve(&of, &self.types)?;
                 crate::limits::check_type(name.at, &of)?;
                 self.types.entry(name.text.clone()).or_insert(of);
-                done(format!("{} is a type", name.text))
+                done(format!("{} is defined as a type", name.text))
             }
             Statement::DropType { name, if_exists } => match self.types.remove(&name.text) {
                 None if !if_exists => refuse(name.at, format!("there is no type {}", name.text)),
@@ -384,7 +384,7 @@ impl Catalog {
 
     fn known(&self, name: &Name) -> Result<&Arc<Source>> {
         if name.text.is_empty() {
-            return refuse(name.at, "write FROM and a stream, table or topic");
+            return refuse(name.at, "missing FROM clause; specify a stream, table or topic");
         }
         match self.sources.get(&name.text) {
             Some(source) => Ok(source),
@@ -418,7 +418,7 @@ impl Catalog {
             Some(_) if create.if_not_exists => Ok(true),
             Some(_) if create.or_replace => Ok(false),
             Some(_) => {
-                refuse(name.at, format!("{0} is there already; write CREATE OR REPLACE, or DROP {0} first", name.text))
+                refuse(name.at, format!("{0} already exists; use CREATE OR REPLACE, or DROP {0} first", name.text))
             }
         }
     }
@@ -444,10 +444,13 @@ impl Catalog {
         };
         if source.is_table != is_table {
             let kind = if source.is_table { "TABLE" } else { "STREAM" };
-            return refuse(name.at, format!("{0} is a {kind}; write DROP {kind} {0}", name.text));
+            return refuse(name.at, format!("{0} is a {kind}; use DROP {kind} {0}", name.text));
         }
         if delete_topic && source.is_read_only {
-            return refuse(name.at, format!("{} is a SOURCE; its topic is not its own", name.text));
+            return refuse(
+                name.at,
+                format!("cannot delete the topic of {}: a SOURCE does not own its topic", name.text),
+            );
         }
         self.sources.remove(&name.text);
         Ok(match delete_topic {
@@ -459,19 +462,22 @@ impl Catalog {
     fn alter(&mut self, name: &Name, is_table: bool, columns: &[ColumnOf]) -> Result<Outcome> {
         let source = self.known(name)?.clone();
         if source.is_table != is_table || source.is_read_only {
-            return refuse(name.at, format!("{} cannot be altered so", name.text));
+            return refuse(
+                name.at,
+                format!("cannot alter {}: it is a SOURCE, or STREAM/TABLE does not match its type", name.text),
+            );
         }
         let mut altered = (*source).clone();
         for column in declared(columns, is_table, &self.types)? {
             if column.role != Role::Value || altered.columns.iter().any(|known| known.name == column.name) {
-                return refuse(name.at, format!("{} can only get new columns of its value", name.text));
+                return refuse(name.at, format!("only new value columns can be added to {}", name.text));
             }
             altered.columns.push(column);
         }
         altered.value = source.value.with_columns(of_role(&altered.columns, &Role::Value));
         altered.value.check(name.at, false)?;
         self.sources.insert(name.text.clone(), Arc::new(altered));
-        Ok(Outcome::Done(format!("{} has its new columns", name.text)))
+        Ok(Outcome::Done(format!("added columns to {}", name.text)))
     }
 
     /// An answer, also to a query with others in it that stand for values.
@@ -500,7 +506,7 @@ impl Catalog {
     /// A query that stands for values, and their type.
     fn value(&self, at: usize, query: &Select) -> Result<(Answer, Type)> {
         if query.emit.is_some() {
-            return refuse(at, "EMIT has no place here: this query has to end before the other one begins");
+            return refuse(at, "EMIT is not allowed in this subquery: it must finish before the outer query starts");
         }
         let answer = self.answer(query)?;
         match &answer.columns[..] {
@@ -508,7 +514,7 @@ impl Catalog {
                 let of = of.clone();
                 Ok((answer, of))
             }
-            columns => refuse(at, format!("this query has {} columns, and stands for one value", columns.len())),
+            columns => refuse(at, format!("the subquery returns {} columns; expected one", columns.len())),
         }
     }
 
@@ -516,11 +522,11 @@ impl Catalog {
     pub(crate) fn closed(&self, select: &Select) -> Result<Answer> {
         let mut plan = self.plan(select, false)?;
         if let Some(one) = select.partition_by.first() {
-            return refuse(one.at, "PARTITION BY is for queries that write a topic; leave it out");
+            return refuse(one.at, "PARTITION BY applies only to queries that write to a topic; remove it");
         }
         let follows = select.emit.is_some();
         if follows && let Some((by, _)) = select.order_by.first() {
-            return refuse(by.at, "rows that go on coming have no last one; leave out EMIT CHANGES, or ORDER BY");
+            return refuse(by.at, "an unbounded result cannot be sorted; remove EMIT CHANGES or ORDER BY");
         }
         let columns = plan.columns.iter().map(|column| (column.name.clone(), column.value.of.clone())).collect();
         let is_window = |value: &Expr| {
@@ -547,7 +553,7 @@ impl Catalog {
         match assert {
             Assert::Values { name, columns, values } => self.insert(&name, &columns, &values).map(Outcome::Expect),
             Assert::Topic { name } => {
-                Err(Refused::unsupported(name.at, "ASSERT TOPIC is not there yet; write SHOW TOPICS"))
+                Err(Refused::unsupported(name.at, "ASSERT TOPIC is not supported yet; use SHOW TOPICS"))
             }
             Assert::Source { name, is_table, columns, settings } => {
                 let source = self.known(&name)?;
@@ -558,7 +564,7 @@ impl Catalog {
                 if source.is_table != is_table || !is_same {
                     return refuse(name.at, format!("{} has {}", name.text, source.schema()));
                 }
-                Ok(Outcome::Done(format!("{} is as it should be", name.text)))
+                Ok(Outcome::Done(format!("{} matches the assertion", name.text)))
             }
         }
     }
@@ -589,13 +595,13 @@ fn check_replaced(at: usize, old: &Source, made: &Source) -> Result<()> {
         return refuse(at, format!("{name} is a SOURCE; DROP {name} first"));
     }
     if old.is_table != made.is_table {
-        return refuse(at, format!("{name} would change between a stream and a table; DROP {name} first"));
+        return refuse(at, format!("cannot replace a stream with a table or vice versa; DROP {name} first"));
     }
     if old.key != made.key || old.value.format != made.value.format || old.topic != made.topic {
-        return refuse(at, format!("the topic and key of {name} would change; DROP {name} first"));
+        return refuse(at, format!("cannot change the topic, key or value format of {name}; DROP {name} first"));
     }
     if !made.value.columns.starts_with(&old.value.columns) {
-        return refuse(at, format!("{name} may only get new columns at its end; it has {}", old.schema()));
+        return refuse(at, format!("replacing {name} can only append columns; its schema is {}", old.schema()));
     }
     Ok(())
 }

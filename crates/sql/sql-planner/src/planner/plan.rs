@@ -135,10 +135,10 @@ fn plan_over(relation: Relation, sources: &dyn Sources, select: &Select, keeps: 
         return grouped(sources, select, relation, filter, items, keeps);
     }
     if let Some(window) = &select.window {
-        return refuse(window.at, "windows are for groups; write GROUP BY, too");
+        return refuse(window.at, "WINDOW requires GROUP BY");
     }
     if select.emit == Some(Emit::Final) {
-        return refuse(select.at, "EMIT FINAL waits for windows to close; write WINDOW .. and GROUP BY, too");
+        return refuse(select.at, "EMIT FINAL waits for windows to close, so it requires WINDOW .. and GROUP BY");
     }
     let mut makers = RowMakers { width: relation.columns.len(), found: Vec::new() };
     let items = Named(items.0, items.1, items.2, partition.clone().unwrap_or_default());
@@ -146,7 +146,7 @@ fn plan_over(relation: Relation, sources: &dyn Sources, select: &Select, keeps: 
     if let Some((first, _)) = makers.found.first()
         && relation.is_table
     {
-        return Err(Refused::for_streams(*first, "a function that makes rows"));
+        return Err(Refused::for_streams(*first, "a table function"));
     }
     let mut order = Vec::new();
     for (by, descends) in &select.order_by {
@@ -199,16 +199,17 @@ fn ordered_by(columns: &[Selected], by: &Expression) -> Result<Option<Expr>> {
 /// The place of a column that is named by its number.
 fn place(at: usize, number: i32, count: usize) -> Result<usize> {
     let place = usize::try_from(number).ok().and_then(|number| number.checked_sub(1));
-    place
-        .filter(|place| *place < count)
-        .map_or_else(|| refuse(at, format!("{number} stands for a column by its number, and there are {count}")), Ok)
+    place.filter(|place| *place < count).map_or_else(
+        || refuse(at, format!("column position {number} is out of range; the number of columns is {count}")),
+        Ok,
+    )
 }
 
 /// `PARTITION BY`; an empty key for `NULL`.
 fn partition(compiler: &mut Compiler<'_>, relation: &Relation, select: &Select) -> Result<Option<Vec<Expr>>> {
     let Some(first) = select.partition_by.first() else { return Ok(None) };
     if relation.is_table {
-        return refuse(first.at, "a table's key stays; write GROUP BY to make another table of it");
+        return refuse(first.at, "cannot change the key of a table; use GROUP BY to derive a new table");
     }
     if let [Expression { kind: Written::Null, .. }] = &select.partition_by[..] {
         return Ok(Some(Vec::new()));
@@ -217,7 +218,7 @@ fn partition(compiler: &mut Compiler<'_>, relation: &Relation, select: &Select) 
     for one in &select.partition_by {
         let found = compiler.compile(one)?;
         if found.of == Type::Null {
-            return refuse(one.at, "NULL stands alone after PARTITION BY: it takes the key away");
+            return refuse(one.at, "PARTITION BY NULL removes the key and cannot be combined with other expressions");
         }
         by.push(found);
     }
@@ -251,7 +252,7 @@ impl Items<'_> {
                 Item::Fields(value) => {
                     let of = Compiler::new(&self.relation.columns, self.types, self.clock).compile(value)?.of;
                     let Type::Struct(fields) = &of else {
-                        return refuse(value.at, format!("->* gives the fields of a STRUCT, and this is {of}"));
+                        return refuse(value.at, format!("->* requires a STRUCT, not {of}"));
                     };
                     for (name, _) in fields.iter() {
                         let kind = Written::Field(Box::new(value.clone()), name.clone());
@@ -262,7 +263,7 @@ impl Items<'_> {
                     if PSEUDO.contains(&name.text.as_str()) {
                         return refuse(
                             name.at,
-                            format!("{} is a column that each row has already; take another name", name.text),
+                            format!("{} is a reserved pseudocolumn name; use another name", name.text),
                         );
                     }
                     named.push((*at, Some(name.text.clone()), value.clone()));
@@ -342,7 +343,7 @@ impl Named {
             compiler.calls = Some(&mut *calls);
             let value = compiler.compile(written)?;
             if value.of == Type::Null {
-                return refuse(written.at, "NULL alone has no type; write CAST(NULL AS STRING)");
+                return refuse(written.at, "cannot infer the type of NULL; cast it, as in CAST(NULL AS STRING)");
             }
             let is_taken = |name: &str| {
                 columns.iter().any(|column| column.name == name) || selected.iter().any(|column| column.name == name)
@@ -364,11 +365,11 @@ impl Named {
             if keeps && PSEUDO.contains(&name.as_str()) && !is_key(&value) {
                 return refuse(
                     written.at,
-                    format!("each row has a {name} of its own; give this one a name: {name} AS t"),
+                    format!("{name} is a reserved pseudocolumn name; add an alias: {name} AS t"),
                 );
             }
             if selected.iter().any(|known| known.name == name) {
-                return refuse(*at, format!("two columns are called {name}; give one another name: .. AS {name}_2"));
+                return refuse(*at, format!("duplicate column name {name}; add an alias: .. AS {name}_2"));
             }
             selected.push(Selected { at: *at, name, value });
         }
@@ -410,7 +411,10 @@ impl Plan {
                 Some((one, None)) => found.push(one),
                 Some((one, Some((_, other)))) => {
                     let (one, name) = (&self.columns[one].name, &other.name);
-                    return refuse(other.at, format!("{name} is the key {one} again; write AS_VALUE({one}) AS {name}"));
+                    return refuse(
+                        other.at,
+                        format!("{name} selects the key {one} a second time; use AS_VALUE({one}) AS {name}"),
+                    );
                 }
                 None if places.is_empty() => {
                     return refuse(at, "the key has to be selected, too: add it to the query in brackets, and here");
@@ -418,7 +422,7 @@ impl Plan {
                 None => {
                     let name = |place: &Expr| self.name_of(place);
                     let names: Vec<String> = places.iter().map(name).collect();
-                    return refuse(at, format!("the key has to be selected, too: add {}", names.join(" or ")));
+                    return refuse(at, format!("the select list must include the key: add {}", names.join(" or ")));
                 }
             }
         }
@@ -437,8 +441,8 @@ impl Plan {
                 }
                 column => column.name.clone(),
             },
-            _ if self.group.is_some() => "what stands after GROUP BY".to_owned(),
-            _ => "what stands after PARTITION BY".to_owned(),
+            _ if self.group.is_some() => "the GROUP BY expression".to_owned(),
+            _ => "the PARTITION BY expression".to_owned(),
         }
     }
 

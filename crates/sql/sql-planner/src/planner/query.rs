@@ -285,7 +285,7 @@ impl Answer {
     /// # Errors
     /// When one gave several rows where one value has to stand.
     pub fn knowing(&self, rows: Vec<Vec<Vec<Value>>>) -> Result<Answer, Refused> {
-        let open = self.open.as_ref().expect("the caller has answered the queries in it");
+        let open = self.open.as_ref().expect("the caller has evaluated the subqueries");
         let mut select = open.select.clone();
         let mut known = open.inner.iter().zip(rows);
         select.each_query(&mut |one| {

@@ -103,7 +103,7 @@ impl Relation {
     /// Its newest windows: rows by the key alone.
     fn latest(self, at: usize) -> Result<Relation> {
         if !self.is_table || self.window.is_none() {
-            let hint = "it gives the newest window of each key; leave it out";
+            let hint = "it returns the newest window of each key; remove it";
             return refuse(at, format!("LATEST is for a table with windows: {hint}"));
         }
         let (columns, keys) = (self.columns.clone(), self.keys.clone());
@@ -129,7 +129,7 @@ impl Relation {
             if relation.columns.iter().any(|column| column.table == *alias) {
                 return refuse(
                     join.with.name.at,
-                    format!("{alias} is there already; give it an alias: JOIN {alias} b"),
+                    format!("duplicate source name {alias}; add an alias: JOIN {alias} b"),
                 );
             }
             relation = relation.join(sources, join, right)?;
@@ -191,7 +191,10 @@ impl Relation {
     fn how(&self, join: &Join, right: &Relation, on: &[Vec<Expr>; 2]) -> Result<How> {
         if let Some(within) = &join.within {
             if self.is_table || right.is_table {
-                return refuse(join.at, "WITHIN joins two streams; a table's row is that of now, so leave it out");
+                return refuse(
+                    join.at,
+                    "WITHIN applies only to stream-stream joins; a table join uses the current row, so remove it",
+                );
             }
             return Ok(How::Streams(within.clone()));
         }
@@ -211,27 +214,24 @@ impl Relation {
                 if right.window.is_some() && !has_same_windows {
                     return refuse(
                         join.at,
-                        format!("{other} has a row for each window; write JOIN LATEST({other}) to get the newest one"),
+                        format!("{other} has one row per window; use JOIN LATEST({other}) to get the newest one"),
                     );
                 }
                 if !right.is_keyed_by(&on[1]) {
                     let keys = keys.join(", ");
-                    return refuse(
-                        join.at,
-                        format!("{other} is found by its whole key, which is {keys}; join on that"),
-                    );
+                    return refuse(join.at, format!("a join with {other} must use its full key: {keys}"));
                 }
                 match (is_table, join.kind) {
-                    (false, JoinKind::Full | JoinKind::Right) => refuse(
-                        join.at,
-                        "a stream meets a table's row only when an event comes; write JOIN or LEFT JOIN",
-                    ),
+                    (false, JoinKind::Full | JoinKind::Right) => {
+                        refuse(join.at, "a stream cannot be RIGHT or FULL joined with a table; use JOIN or LEFT JOIN")
+                    }
                     (false, _) => Ok(How::Lookup),
                     // Each window of a key finds the same row.
                     (true, _) if self.is_keyed_by(&on[0]) && self.window == right.window => Ok(How::Tables),
-                    (true, JoinKind::Full | JoinKind::Right) => {
-                        refuse(join.at, format!("rows of {other} alone have no key in {name}; write JOIN or LEFT JOIN"))
-                    }
+                    (true, JoinKind::Full | JoinKind::Right) => refuse(
+                        join.at,
+                        format!("unmatched rows of {other} have no key in {name}; use JOIN or LEFT JOIN"),
+                    ),
                     (true, _) => Ok(How::Foreign),
                 }
             }
@@ -405,10 +405,9 @@ impl Relation {
 /// Events tell when their time is over that they have found no partner, and what they were compared with is gone then.
 fn check_also(join: &Join, how: &How) -> Result<()> {
     match (how, join.kind) {
-        (How::Streams(_), JoinKind::Left | JoinKind::Right) | (_, JoinKind::Full) => refuse(
-            join.at,
-            "rows without a partner are found by what is equal alone; write the other conditions after WHERE",
-        ),
+        (How::Streams(_), JoinKind::Left | JoinKind::Right) | (_, JoinKind::Full) => {
+            refuse(join.at, "this outer join supports only equality conditions; move the others to WHERE")
+        }
         _ => Ok(()),
     }
 }
@@ -416,6 +415,6 @@ fn check_also(join: &Join, how: &How) -> Result<()> {
 impl Refused {
     /// For what only streams can do.
     pub(crate) fn for_streams(at: usize, what: &str) -> Refused {
-        Refused::new(at, format!("{what} is for streams, and this is a table"))
+        Refused::new(at, format!("{what} requires a stream, not a table"))
     }
 }

@@ -24,12 +24,12 @@ impl Options {
             }
         }
         if self.text(full_name).is_some_and(|name| !name.split('.').all(|part| !part.is_empty() && is_name(part))) {
-            return refuse(self.place(full_name), format!("{full_name} is a name such as 'com.example.Order'"));
+            return refuse(self.place(full_name), format!("{full_name} must be a name such as 'com.example.Order'"));
         }
         let has_wrappers = match self.text(nulls).map(str::to_uppercase).as_deref() {
             None | Some("OPTIONAL") => false,
             Some("WRAPPER") => true,
-            Some(_) => return refuse(self.place(nulls), format!("{nulls} is 'OPTIONAL' or 'WRAPPER'")),
+            Some(_) => return refuse(self.place(nulls), format!("{nulls} must be 'OPTIONAL' or 'WRAPPER'")),
         };
         Ok(SchemaOptions { id: self.number(id)?, full_name: self.text(full_name).map(str::to_owned), has_wrappers })
     }
@@ -61,7 +61,7 @@ impl Subject<'_> {
             match (is_free, self.side) {
                 (true, _) => columns.push(Declared { name, of, role: role.clone() }),
                 (false, Side::Key) => {
-                    let fix = "declare the columns of the key with KEY or PRIMARY KEY";
+                    let fix = "declare the key columns with KEY or PRIMARY KEY";
                     return refuse(self.at(), format!("the key's schema has {name}, and that name is taken; {fix}"));
                 }
                 // Values often repeat their key, and the column is then read from the key.
@@ -81,7 +81,7 @@ impl Subject<'_> {
             (Side::Value, of) if is_unwrapped => Ok(vec![("ROWVAL".to_owned(), of)]),
             (_, Type::Struct(fields)) => Ok(fields.to_vec()),
             (_, of) => {
-                let fix = "write WRAP_SINGLE_VALUE = false to read it as the column ROWVAL";
+                let fix = "set WRAP_SINGLE_VALUE = false to read it as the column ROWVAL";
                 refuse(self.at(), format!("the values of {} are {of}, which has no fields; {fix}", self.topic))
             }
         }
@@ -100,7 +100,7 @@ impl Subject<'_> {
         }
         let wanted = codec.shape.to_type(Case::Exact);
         let fix = "select the fields of the schema, with its names and types";
-        refuse(self.at(), format!("the schema of {option} has {wanted}, and the query gives {written}; {fix}"))
+        refuse(self.at(), format!("the schema of {option} has {wanted}, but the query produces {written}; {fix}"))
     }
 
     fn codec(&self) -> Result<Option<Arc<Codec>>> {
@@ -112,7 +112,7 @@ impl Subject<'_> {
         match found.as_ref().map(|codec| codec.format()).filter(|found| *found != self.format.name()) {
             Some(found) => {
                 let option = format!("{}_FORMAT", self.side.name().to_uppercase());
-                refuse(self.at(), format!("the schema of {subject} is in {found}; write {option} = '{found}'"))
+                refuse(self.at(), format!("the schema of {subject} has format {found}; set {option} = '{found}'"))
             }
             None => Ok(found),
         }

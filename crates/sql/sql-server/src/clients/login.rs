@@ -45,7 +45,7 @@ pub(super) async fn open(
         handshake = match progress {
             Progress::Pending(next) => next,
             Progress::Encrypt(next) => {
-                stream = stream.secured(tls.as_ref().expect("TLS is offered only with a server")).await?;
+                stream = stream.secured(tls.as_ref().expect("TLS is offered only when it is configured")).await?;
                 next
             }
             Progress::Ready(connection) => return Ok(Opened::Session(stream, connection)),

@@ -82,7 +82,7 @@ impl Sink for Rows<'_> {
         self.bytes += row.iter().map(|value| VALUE_BYTES + value.text_bytes()).sum::<usize>();
         self.rows.push(row);
         if self.bytes > ROWS_BYTES_MAX {
-            return Err(Error::said("these rows take more than 512 MiB; write LIMIT or a condition"));
+            return Err(Error::said("the result exceeds 512 MiB; add LIMIT or a WHERE condition"));
         }
         Ok(())
     }
@@ -166,7 +166,7 @@ impl Client {
         };
         match (self.session.execute(text).await, query) {
             (Ok(Outcome::Answer(answer)), _) if answer.follows => {
-                Err(Error::said("EMIT CHANGES has no end, and a client waits for it; leave it out").into())
+                Err(Error::said("EMIT CHANGES has no end, so the client would wait forever; remove it").into())
             }
             (Ok(Outcome::Answer(answer)), _) => {
                 let columns = named(&answer.columns);
@@ -243,7 +243,7 @@ impl Client {
             text.push_str(&format!(" LIMIT {limit}"));
         }
         let Outcome::Answer(answer) = self.session.execute(&text).await? else {
-            return Err(Error::said("a SELECT gives rows").into());
+            return Err(Error::said("internal error: SELECT did not return a result set").into());
         };
         let mut rows = Rows { types: &answer.columns, wanted: None, rows: Vec::new(), bytes: *bytes };
         self.session.answer(&answer, &mut rows).await?;

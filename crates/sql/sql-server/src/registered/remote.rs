@@ -60,7 +60,7 @@ impl RemoteRegistry {
             return Err("the schema registry's address has a login; write it as basic.auth.user.info".to_owned());
         }
         let is_http = |url: &Uri| matches!(url.scheme_str(), Some("http" | "https")) && url.host().is_some();
-        let wrong = || format!("{url} is no address of a schema registry; write one http://HOST:PORT or https://HOST");
+        let wrong = || format!("invalid schema registry URL {url}; expected a single http://HOST:PORT or https://HOST");
         let url: Uri = url.parse().ok().filter(is_http).ok_or_else(wrong)?;
         let tls = || TlsSettings::read(&|name| config(&format!("schema.registry.{name}"))).and_then(TlsClient::new);
         let tls = (url.scheme_str() == Some("https")).then(tls).transpose()?.map(Arc::new);
@@ -80,7 +80,8 @@ impl RemoteRegistry {
         let (mut imports, mut left) = (Vec::new(), REFERENCES_MAX);
         self.import(&version.references, &mut imports, &mut left)?;
         let kind = SchemaType::from_name(version.schema_type.as_deref().unwrap_or("AVRO"));
-        let (kind, text) = kind.zip(version.schema).ok_or_else(|| self.failure(&path, "its answer has no schema"))?;
+        let (kind, text) =
+            kind.zip(version.schema).ok_or_else(|| self.failure(&path, "the response contains no schema"))?;
         Ok(Schema::parse(kind, &text, &imports).map(Some).map_err(|invalid| self.failure(&path, invalid))?)
     }
 
@@ -94,7 +95,7 @@ impl RemoteRegistry {
             let too_many = || self.failure(&path, format!("a schema has more than {REFERENCES_MAX} references"));
             *left = left.checked_sub(1).ok_or_else(too_many)?;
             let Some(Version { schema: Some(text), references, .. }) = self.ask(&path, None)? else {
-                return Err(self.failure(&path, "a schema refers to this version, which is not there").into());
+                return Err(self.failure(&path, "this version is referenced by a schema but does not exist").into());
             };
             self.import(&references, imports, left)?;
             imports.push(Import { name: name.clone(), text });
@@ -113,7 +114,7 @@ impl RemoteRegistry {
         // The caller may be a task of a runtime, within which no other runtime can block.
         let answered = std::thread::scope(|scope| scope.spawn(exchange).join());
         let answered = answered.unwrap_or_else(|panic| std::panic::resume_unwind(panic));
-        match answered.map_err(|error| self.failure(path, format!("{error}; check its address")))? {
+        match answered.map_err(|error| self.failure(path, format!("{error}; check the registry URL")))? {
             (StatusCode::OK, body) => {
                 Ok(serde_json::from_slice(&body).map(Some).map_err(|why| self.failure(path, why))?)
             }
@@ -141,7 +142,7 @@ impl RemoteRegistry {
     }
 
     fn failure(&self, path: &str, why: impl std::fmt::Display) -> String {
-        format!("the schema registry at {} failed for {path}: {why}", self.url)
+        format!("request to the schema registry at {} failed for {path}: {why}", self.url)
     }
 }
 

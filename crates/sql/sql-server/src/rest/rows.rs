@@ -110,7 +110,7 @@ impl Sink for Rows {
     fn push(&mut self, row: &[Value]) -> Result<(), Error> {
         self.take(row);
         if self.out.len() > ANSWER_BYTES_MAX {
-            return Err(Error::said("the answer is larger than 256 MiB; write LIMIT or a condition"));
+            return Err(Error::said("the response exceeds 256 MiB; add LIMIT or a WHERE condition"));
         }
         Ok(())
     }

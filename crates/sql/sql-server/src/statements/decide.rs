@@ -216,7 +216,9 @@ fn without(
         let users: Vec<&str> = kept.queries.values().filter(uses).map(|query| query.id.as_str()).collect();
         if !users.is_empty() {
             let users = users.join(", ");
-            return Err(Failed::Refused(Error::said(format!("{name} is used by {users}; TERMINATE that first"))));
+            return Err(Failed::Refused(Error::said(format!(
+                "{name} is used by {users}; TERMINATE those queries first"
+            ))));
         }
         let makers = kept.queries.values().filter(|query| query.makes(name));
         records.extend(makers.map(|query| (format!("query/{}", query.id), None)));

@@ -98,7 +98,7 @@ impl<'a> NewSegment<'a> {
     }
 
     fn relative(&self, offset: Offset) -> i32 {
-        i32::try_from(offset.0 - self.base.0).expect("segments are merged only within 32 bits")
+        i32::try_from(offset.0 - self.base.0).expect("relative offsets of a merged segment fit in 32 bits")
     }
 
     pub(super) fn add_aborted(&mut self, entry: TxnEntry) {

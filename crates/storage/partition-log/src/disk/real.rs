@@ -180,7 +180,7 @@ impl DiskFile for RealFile {
 /// How many of the `left` bytes at `position` one system call writes. A slice ends at a multiple of [`WRITE_SLICE`] in
 /// the file, so that the page cache can keep it in one folio. A short head or tail goes with its neighbour.
 fn slice_len(position: u64, left: usize) -> usize {
-    let into = usize::try_from(position % WRITE_SLICE as u64).expect("it is less than a slice");
+    let into = usize::try_from(position % WRITE_SLICE as u64).expect("the remainder is less than WRITE_SLICE");
     let len = (into + WRITE_SLICE / 2).next_multiple_of(WRITE_SLICE) - into;
     if left < len.max(WRITE_SLICE) + WRITE_SLICE / 2 { left } else { len }
 }

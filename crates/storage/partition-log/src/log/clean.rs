@@ -210,7 +210,7 @@ impl Log {
 
     fn sync_names(&self) -> Result<(), DiskError> {
         let folder = self.folder.path();
-        self.disk.sync_dir(&folder).map_err(DiskError::on("sync the folder", &folder))
+        self.disk.sync_dir(&folder).map_err(DiskError::on("sync the directory", &folder))
     }
 
     fn load_cleaned(&self, new: CleanedSegment) -> Result<Segment, DiskError> {

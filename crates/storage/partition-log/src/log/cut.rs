@@ -60,7 +60,7 @@ impl Log {
     /// Makes the names in the log's folder durable.
     fn sync_folder(&self) -> Result<(), DiskError> {
         let folder = self.folder.path();
-        self.disk.sync_dir(&folder).map_err(DiskError::on("sync the folder", &folder))
+        self.disk.sync_dir(&folder).map_err(DiskError::on("sync the directory", &folder))
     }
 
     /// Removes a file that may be missing.
@@ -132,7 +132,7 @@ impl Log {
         self.note_cut(base, position)?;
         self.drop_segments_from(at + 1, &mut 0)?;
         if position < self.segments[at].size {
-            let mut segment = self.segments.pop().expect("the segment that was looked in");
+            let mut segment = self.segments.pop().expect("the segment that was searched exists");
             let cut = self.cut(&mut segment, position);
             self.segments.push(segment);
             cut?;
@@ -165,7 +165,7 @@ impl Log {
     /// # Panics
     /// When the log has records.
     pub fn begin_within(&mut self, first: Offset) -> Result<(), DiskError> {
-        assert!(first < self.log_end && self.log_start >= self.log_end, "the log has records");
+        assert!(first < self.log_end && self.log_start >= self.log_end, "the log must be empty");
         // The new segment is there before the old one goes: a log without any would seem to have lost what was synced.
         let segment = Segment::create(self.disk.as_ref(), &self.folder, first)?;
         let old = std::mem::replace(&mut self.segments, vec![segment]);

@@ -164,8 +164,10 @@ impl Log {
                 && self.segments[at].size == 0
                 && !self.may_lack_records_before(next)
             {
-                let what =
-                    format!("it is empty, and the next segment begins at offset {next}: put the file back from a copy");
+                let what = format!(
+                    "it is empty, but the next segment starts at offset {next}: restore the file from a backup or \
+                         replica"
+                );
                 return Err(corrupt(self.folder.file(self.segments[at].base, "log"), 0, what));
             }
             if !self.load_indexes(at, files)? {

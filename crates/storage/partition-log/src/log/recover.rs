@@ -240,7 +240,7 @@ impl Log {
         let (base, log_path) = (segment.base, self.folder.file(segment.base, "log"));
         let file = segment.file(disk, &self.folder)?;
         // After a sync that failed, what memory holds is not what a power cut would leave (R25).
-        file.drop_cache().map_err(DiskError::on("drop from memory", &log_path))?;
+        file.drop_cache().map_err(DiskError::on("drop the page cache of", &log_path))?;
         // The file is longer now if that sync was to make a cut durable.
         segment.size = segment.size.max(file.len().map_err(DiskError::on("measure", &log_path))?);
         let size = segment.size;

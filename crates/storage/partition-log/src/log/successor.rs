@@ -60,7 +60,7 @@ impl Log {
     /// # Panics
     /// When the logs do not end at the same offset.
     pub fn succeed(&mut self, old: &mut Log, folder: Folder, write_ahead: Arc<WriteAhead>, topic_id: Uuid) {
-        assert_eq!(self.log_end, old.log_end, "the copy of a log has to be complete");
+        assert_eq!(self.log_end, old.log_end, "the new log must be fully caught up with the old one");
         self.folder = folder;
         self.write_ahead = Some((write_ahead, topic_id));
         self.config = Arc::clone(&old.config);

@@ -49,7 +49,7 @@ pub(super) fn finish(disk: &dyn Disk, dir: &Path, names: &[(String, bool)]) -> R
         let file = dir.join(name);
         disk.remove_file(&file).map_err(DiskError::on("remove", &file))
     };
-    let sync = || disk.sync_dir(dir).map_err(DiskError::on("sync the folder", dir));
+    let sync = || disk.sync_dir(dir).map_err(DiskError::on("sync the directory", dir));
     // KAFKA-6264: of a split that was not ready the later segments are `.swap` already.
     let unready = cleaned.iter().map(|file| file.base).min().unwrap_or(Offset(i64::MAX));
     swaps.iter().filter(|file| file.base >= unready).try_for_each(|file| remove(file.name))?;

@@ -156,7 +156,7 @@ impl Log {
         let snapshot = ProducerStates::from_snapshot(producers);
         let producers = snapshot.ok_or_else(|| LogError::Malformed {
             path: self.folder.file(offset, SNAPSHOT),
-            what: "the producers in tiered storage cannot be read".into(),
+            what: "the producer snapshot from tiered storage cannot be parsed".into(),
         })?;
         self.truncate_fully(offset)?;
         self.disk.replace(&file, epochs_text).map_err(DiskError::on("write", &file))?;

@@ -75,7 +75,7 @@ pub(super) fn seal(buffer: &mut [u8], generation: u64, block: u64) {
     buffer[..8].copy_from_slice(MAGIC);
     buffer[8..16].copy_from_slice(&generation.to_be_bytes());
     buffer[16..24].copy_from_slice(&block.to_be_bytes());
-    let len = u32::try_from(buffer.len()).expect("a round is smaller than an area");
+    let len = u32::try_from(buffer.len()).expect("a group commit is smaller than a write-ahead area");
     buffer[24..CRC_AT].copy_from_slice(&len.to_be_bytes());
     let crc = checksum(buffer);
     buffer[CRC_AT..HEADER_BYTES].copy_from_slice(&crc.to_be_bytes());
@@ -90,7 +90,7 @@ fn checksum(block: &[u8]) -> u32 {
 fn put_key(buffer: &mut Vec<u8>, kind: u8, key: &WriteAheadKey, base: Offset, position: u64) {
     buffer.push(kind);
     buffer.extend_from_slice(&key.topic_id.0.to_be_bytes());
-    let len = u16::try_from(key.folder.len()).expect("a folder's name has at most 255 bytes");
+    let len = u16::try_from(key.folder.len()).expect("a directory name has at most 255 bytes");
     buffer.extend_from_slice(&len.to_be_bytes());
     buffer.extend_from_slice(key.folder.as_bytes());
     buffer.extend_from_slice(&base.0.to_be_bytes());

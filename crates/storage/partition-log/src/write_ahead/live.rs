@@ -41,7 +41,7 @@ pub(super) fn runs<'a>(file: &Path, bytes: &'a [u8], verify: bool) -> Result<Vec
     let Some(control) = Control::read(bytes) else {
         // It was durable before the first byte of a block was written.
         let has_blocks = bytes.iter().skip(AREAS_AT as usize).any(|byte| *byte != 0);
-        let what = "blocks were written, and neither slot that tells which of them count is whole";
+        let what = "blocks were written, but both control slots that identify the valid blocks are corrupt";
         return if has_blocks { Err(damaged(file, 0, what)) } else { Ok(Vec::new()) };
     };
     let area_len = usize::try_from(control.area_bytes.min(AREA_BYTES_MAX)).unwrap_or(usize::MAX);
@@ -96,7 +96,7 @@ fn expect_nothing_behind(
         torn += 1;
         if block::read(rest, generation, number, true).is_some() {
             let (count, later) = (run.blocks.len(), area_at + at);
-            let what = format!("block {count} is not whole, though one that was written after it is, at byte {later}");
+            let what = format!("block {count} is corrupt, but a later block at byte {later} is intact");
             return Err(damaged(file, run.end, &what));
         }
         if torn > TORN_MAX {
@@ -113,13 +113,14 @@ fn expect_all_before(file: &Path, run: &Run<'_>, before: &Run<'_>, live_from: u6
     if found == wanted {
         return Ok(());
     }
-    let what = format!("{found} blocks are whole here, and the blocks that were written later say that {wanted} were");
+    let what = format!("found {found} intact blocks, but later blocks indicate that {wanted} were written");
     Err(damaged(file, before.end, &what))
 }
 
 pub(super) fn damaged(file: &Path, at: usize, what: &str) -> LogError {
     let what = format!(
-        "{what}: put the file back from a copy, or move it away to go on without those of its records that are not in the segments"
+        "{what}: restore the file from a backup, or move it away to continue without the records that are not yet in \
+         the segments"
     );
     LogError::Corrupt { path: file.to_owned(), position: at as u64, what }
 }

@@ -61,7 +61,7 @@ impl<'d> Place<'d> {
         let log = folder.file(base, "log");
         let file = disk.open(&log, OpenMode::Write).map_err(DiskError::on("open", &log))?;
         // After a sync that failed, what memory holds is not what a power cut would leave (R25).
-        file.drop_cache().map_err(DiskError::on("drop from memory", &log))?;
+        file.drop_cache().map_err(DiskError::on("drop the page cache of", &log))?;
         let len = file.len().map_err(DiskError::on("measure", &log))?;
         Ok(Self { disk, folder: folder.clone(), log, base, next_base, file, len, known: (0, base) })
     }
@@ -94,7 +94,7 @@ impl<'d> Place<'d> {
             Ok(kept) => kept,
             Err(header) => {
                 let why =
-                    format!("a whole batch at offset {} stands at byte {position} or behind it", header.base_offset);
+                    format!("an intact batch with offset {} exists at or after byte {position}", header.base_offset);
                 return Ok(Placed::Refused(why));
             }
         };
@@ -133,7 +133,7 @@ impl<'d> Place<'d> {
             Ok(_) | Err(_) => Ok(Found::Elsewhere(if at < position {
                 format!("the log ends at byte {at}, before byte {position}")
             } else {
-                format!("no batch begins at byte {position}")
+                format!("no batch starts at byte {position}")
             })),
         }
     }
@@ -162,10 +162,13 @@ impl<'d> Place<'d> {
         let batches: Vec<BatchHeader> = headers(data);
         let (first, last) = (batches.first()?.base_offset, batches.last()?.last_offset());
         if least.is_some_and(|least| first < least) {
-            return Some(format!("offset {first} cannot follow what ends at offset {}", least.unwrap_or(first)));
+            return Some(format!(
+                "offset {first} overlaps preceding data that ends at offset {}",
+                least.unwrap_or(first)
+            ));
         }
         let next = self.next_base.filter(|next| last >= *next)?;
-        Some(format!("offset {last} is in the segment that begins at offset {next}"))
+        Some(format!("offset {last} belongs to the segment that starts at offset {next}"))
     }
 
     /// How many bytes of `data`, whole batches, stand at `position` as they should; or the header of a whole batch that

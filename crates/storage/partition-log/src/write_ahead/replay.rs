@@ -91,7 +91,7 @@ fn plan<'a>(file: &Path, run: &Run<'a>, verify: bool, plan: &mut Plan<'a>) -> Re
         if records.is_none() && !verify {
             break;
         }
-        for record in records.ok_or_else(|| damaged(file, *at, "a block whose checksum holds makes no sense"))? {
+        for record in records.ok_or_else(|| damaged(file, *at, "a block has a valid checksum but cannot be parsed"))? {
             let segments = plan.entry((record.folder, record.topic_id)).or_default();
             match record.change {
                 Change::Bytes(data) => segments.entry(record.base).or_default().push((record.position, data)),

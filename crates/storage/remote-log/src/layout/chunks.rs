@@ -104,7 +104,7 @@ pub fn seal_chunk(plain: &[u8]) -> Result<Vec<u8>, BadObject> {
 pub fn open_chunk(stored: &[u8], len: usize) -> Result<Vec<u8>, BadObject> {
     let plain = zstd::bulk::decompress(stored, len).map_err(|error| BadObject::Chunk(error.to_string()))?;
     if plain.len() != len {
-        return Err(BadObject::Chunk(format!("it unpacks to {} bytes, and should to {len}", plain.len())));
+        return Err(BadObject::Chunk(format!("decompressed to {} bytes, expected {len}", plain.len())));
     }
     Ok(plain)
 }

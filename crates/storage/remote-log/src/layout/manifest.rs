@@ -146,7 +146,7 @@ impl Manifest {
             encryption: self.encryption.clone(),
             remote_log_segment_metadata: self.metadata.clone(),
         };
-        serde_json::to_vec(&json).expect("a manifest is numbers and text")
+        serde_json::to_vec(&json).expect("a manifest serializes to JSON")
     }
 
     /// Reads the text of an object.
@@ -190,18 +190,18 @@ fn chunks(json: JsonChunks) -> Result<Chunks, String> {
     };
     // Kafka's segments are smaller than 2 GiB, which bounds all that is counted from these numbers.
     if chunk_bytes == 0 || file_bytes == 0 || file_bytes > i32::MAX as u64 || chunk_bytes > i32::MAX as u64 {
-        return Err(format!("a segment of {file_bytes} bytes in chunks of {chunk_bytes} cannot be"));
+        return Err(format!("invalid sizes: segment of {file_bytes} bytes, chunks of {chunk_bytes} bytes"));
     }
     let chunks = Chunks { chunk_bytes, file_bytes, stored };
     match &chunks.stored {
         Stored::Ends(ends) if ends.len() as u64 != chunks.count() => {
-            Err(format!("it has {} chunks, and its file {}", ends.len(), chunks.count()))
+            Err(format!("it lists {} chunks, but the segment size requires {}", ends.len(), chunks.count()))
         }
         Stored::Even { full, last } if *full < chunk_bytes || *last < last_of(chunk_bytes, file_bytes) => {
-            Err("its chunks are smaller than their parts of the file".to_owned())
+            Err("stored chunks are smaller than the segment data they contain".to_owned())
         }
         Stored::Even { full, .. } if *full > chunk_bytes + 1024 => {
-            Err("its chunks are larger than they can be".to_owned())
+            Err("stored chunks exceed the maximum size".to_owned())
         }
         _ => Ok(chunks),
     }
@@ -223,15 +223,15 @@ fn sizes_to_text(ends: &[u64]) -> String {
         bytes.extend_from_slice(&last.to_be_bytes());
     }
     let packed = zstd::bulk::compress(&bytes, zstd::DEFAULT_COMPRESSION_LEVEL);
-    STANDARD.encode(packed.expect("there is memory for a few bytes"))
+    STANDARD.encode(packed.expect("compressing a small in-memory buffer succeeds"))
 }
 
 /// Where each chunk ends.
 fn sizes_from_text(text: &str) -> Result<Vec<u64>, String> {
-    let packed = STANDARD.decode(text).map_err(|error| format!("the sizes of its chunks: {error}"))?;
+    let packed = STANDARD.decode(text).map_err(|error| format!("failed to decode the chunk sizes: {error}"))?;
     let bytes = zstd::bulk::decompress(&packed, SIZES_BYTES_MAX);
-    let bytes = bytes.map_err(|error| format!("the sizes of its chunks: {error}"))?;
-    sizes(&bytes).ok_or_else(|| "the sizes of its chunks are cut off".to_owned())
+    let bytes = bytes.map_err(|error| format!("failed to decompress the chunk sizes: {error}"))?;
+    sizes(&bytes).ok_or_else(|| "the list of chunk sizes is truncated".to_owned())
 }
 
 fn sizes(bytes: &[u8]) -> Option<Vec<u64>> {

@@ -111,5 +111,5 @@ pub(crate) fn delete(context: &Arc<NodeContext>, caller: &Caller, request: Delet
 }
 
 fn closed(caller: &Caller) -> Reply {
-    Reply::Close(format!("a {} request has an element of unknown kind", caller.key().name()))
+    Reply::Close(format!("{} request contains an unknown element type", caller.key().name()))
 }

@@ -41,11 +41,11 @@ pub(crate) fn handle(manager: &ReplicaManager, caller: &Caller, request: &AlterR
 fn begin(manager: &ReplicaManager, path: &str, topic: &str, index: i32) -> Result<(), Refusal> {
     let tp = TopicPartition::new(topic, index);
     if !has_short_name(&tp) {
-        let why = "the topic's name is too long: the folder of its copy would have more than 255 bytes";
+        let why = "topic name is too long: the future replica's directory name would exceed 255 bytes";
         return Err(Refusal::new(ErrorCode::InvalidTopicException, why));
     }
     let to = manager.partitions.dir_at(path).ok_or_else(|| {
-        let why = format!("{} is not one of log.dirs", telemetry::shown(path));
+        let why = format!("{} is not listed in log.dirs", telemetry::shown(path));
         Refusal::new(ErrorCode::LogDirNotFound, why)
     })?;
     if manager.log_dirs[to].is_offline() {
@@ -58,7 +58,7 @@ fn begin(manager: &ReplicaManager, path: &str, topic: &str, index: i32) -> Resul
         }
     })?;
     if manager.log_dirs[partition.dir()].is_offline() {
-        return Err(Refusal::new(ErrorCode::KafkaStorageError, "the replica is in a log dir that is offline"));
+        return Err(Refusal::new(ErrorCode::KafkaStorageError, "the replica is in an offline log dir"));
     }
     if partition.is_tiered() {
         let why = "replicas of topics with tiered storage cannot be moved between log dirs";

@@ -27,7 +27,7 @@ pub(crate) fn handle(
     if caller.version() >= 3 {
         if !is_software_name(&request.client_software_name) || !is_software_name(&request.client_software_version) {
             return caller
-                .refuse(request, &Refusal::new(ErrorCode::InvalidRequest, "a client's name and version are words"));
+                .refuse(request, &Refusal::new(ErrorCode::InvalidRequest, "invalid client software name or version"));
         }
         cx.client = ClientSoftware {
             name: request.client_software_name.to_string(),
@@ -38,12 +38,12 @@ pub(crate) fn handle(
     match (caller.version(), &request.cluster_id, request.node_id) {
         (..5, ..) | (_, None, -1) => {}
         (_, None, _) | (_, Some(_), -1) => {
-            let why = "a client names both the cluster and the node that it means, or neither";
+            let why = "cluster ID and node ID must both be set or both be omitted";
             return caller.refuse(request, &Refusal::new(ErrorCode::InvalidRequest, why));
         }
         (_, Some(cluster), node) if **cluster == *context.cluster_id && node == context.node_id.0 => {}
         _ => {
-            let why = "this is not the node that the client means";
+            let why = "the cluster ID or node ID in the request does not match this node";
             return caller.refuse(request, &Refusal::new(ErrorCode::RebootstrapRequired, why));
         }
     }
@@ -58,14 +58,17 @@ pub(crate) fn handle(
 /// Sets the connection's identity unless `wanted` is empty, and returns it. See [`IDENTITY`].
 fn identity(caller: &Caller, session: &mut Session, wanted: &[u8]) -> Result<UnknownTags, Refusal> {
     if session.is_stranger() {
-        return Err(Refusal::new(ErrorCode::IllegalSaslState, "a connection has no identity before it authenticates"));
+        return Err(Refusal::new(
+            ErrorCode::IllegalSaslState,
+            "connection identity is not available before authentication",
+        ));
     }
     if !wanted.is_empty() {
         caller.check(Operation::ClusterAction, Resource::CLUSTER)?;
         caller.check(Operation::Alter, Resource::CLUSTER)?;
         let parts = std::str::from_utf8(wanted).ok().and_then(|text| text.split_once(' '));
         let parsed = parts.and_then(|(host, name)| Some((host.parse().ok()?, authorizer::Principal::parse(name)?)));
-        let invalid = || Refusal::new(ErrorCode::InvalidRequest, "an identity has the form `HOST TYPE:NAME`");
+        let invalid = || Refusal::new(ErrorCode::InvalidRequest, "identity must have the form `HOST TYPE:NAME`");
         let (host, principal) = parsed.ok_or_else(invalid)?;
         session.act_for(Principal::new(principal.kind.to_owned(), principal.name.to_owned()), host);
     }
@@ -83,7 +86,7 @@ pub(crate) fn unsupported(correlation_id: i32) -> Reply {
         max_version: *versions.end(),
         ..ApiVersion::default()
     };
-    let refusal = Refusal::new(ErrorCode::UnsupportedVersion, "this version of ApiVersions is not known here");
+    let refusal = Refusal::new(ErrorCode::UnsupportedVersion, "unsupported ApiVersions version");
     to.now(&ApiVersionsResponse { api_keys: vec![known], ..ApiVersionsResponse::refusing(&refusal) })
 }
 

@@ -74,15 +74,18 @@ fn take(
 ) -> Result<(), Refusal> {
     let refused = |code: ErrorCode, why: &'static str| Err(Refusal::new(code, why));
     if request.client_instance_id == Uuid::ZERO {
-        return refused(ErrorCode::InvalidRequest, "a client gets its instance id with GetTelemetrySubscriptions");
+        return refused(
+            ErrorCode::InvalidRequest,
+            "client instance ID is not set; request one with GetTelemetrySubscriptions",
+        );
     }
     let subscription = subscription(&broker.context.image(), caller, software, request.client_instance_id);
     if request.subscription_id != subscription.id() {
-        return refused(ErrorCode::UnknownSubscriptionId, "the subscription has changed: ask for it again");
+        return refused(ErrorCode::UnknownSubscriptionId, "the telemetry subscription has changed; request it again");
     }
     let bytes_max = usize::try_from(broker.context.config.number("telemetry.max.bytes")).unwrap_or(usize::MAX);
     if request.metrics.len() > bytes_max {
-        return refused(ErrorCode::TelemetryTooLarge, "the metrics are longer than telemetry.max.bytes");
+        return refused(ErrorCode::TelemetryTooLarge, "the metrics payload is longer than telemetry.max.bytes");
     }
     let codec = CODECS.into_iter().chain([Codec::None]).find(|codec| *codec as i8 == request.compression_type);
     let Some(codec) = codec else {
@@ -90,17 +93,16 @@ fn take(
     };
     let mut metrics = Vec::new();
     if record::decompress(codec, &request.metrics, DECOMPRESSED_MAX.saturating_mul(bytes_max), &mut metrics).is_err() {
-        return refused(ErrorCode::InvalidRecord, "the metrics cannot be decompressed");
+        return refused(ErrorCode::InvalidRecord, "failed to decompress the metrics");
     }
     let (id, now) = (request.client_instance_id, broker.context.clock.monotonic());
     let taken = broker.pushed.push(id, caller.client_id(), subscription, request.terminating, now, &metrics);
     taken.map_err(|why| match why {
-        PushRefused::TooEarly => {
-            Refusal::new(ErrorCode::ThrottlingQuotaExceeded, "the client pushes more often than it was told to")
-        }
-        PushRefused::Malformed => {
-            Refusal::new(ErrorCode::InvalidRecord, "the metrics are not in OpenTelemetry's format")
-        }
+        PushRefused::TooEarly => Refusal::new(
+            ErrorCode::ThrottlingQuotaExceeded,
+            "the client pushed metrics before its push interval elapsed",
+        ),
+        PushRefused::Malformed => Refusal::new(ErrorCode::InvalidRecord, "the metrics are not in OpenTelemetry format"),
     })
 }
 

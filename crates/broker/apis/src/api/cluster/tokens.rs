@@ -33,7 +33,7 @@ fn check_proof(caller: &Caller) -> Result<(), Refusal> {
         Proof::Own => Ok(()),
         Proof::None | Proof::Token => Err(Refusal::new(
             ErrorCode::DelegationTokenRequestNotAllowed,
-            "delegation tokens are for clients that log in by something else than a token",
+            "delegation token requests require authentication by a method other than a token",
         )),
     }
 }

@@ -73,7 +73,7 @@ fn check_cordoned(broker: &Broker, name: &str, value: &str) -> Result<(), Refusa
         |dir: &&str| *dir == ALL_DIRS || broker.context.config.log_dirs.iter().any(|known| known == Path::new(dir));
     match words(value).find(|dir| !is_there(dir)) {
         Some(dir) if name == CORDONED => {
-            let why = format!("{CORDONED} names {dir}, which is none of this broker's log.dirs");
+            let why = format!("{CORDONED} contains {dir}, which is not in this broker's log.dirs");
             Err(Refusal::new(ErrorCode::InvalidRequest, why))
         }
         _ => Ok(()),

@@ -16,7 +16,7 @@ pub(crate) fn handle(context: &NodeContext, caller: &Caller, request: &ListConfi
         if caller.version() == 0 { &[CLIENT_METRICS] } else { &[GROUP, CLIENT_METRICS, BROKER_LOGGER, BROKER, TOPIC] };
     let wanted = if request.resource_types.is_empty() { supported } else { &request.resource_types };
     if wanted.iter().any(|kind| !supported.contains(kind)) {
-        let why = "this version cannot list a kind of resource that is asked for";
+        let why = "a requested resource type is not supported by this request version";
         return caller.refuse(request, &Refusal::new(ErrorCode::UnsupportedVersion, why));
     }
     let image = context.image();

@@ -43,7 +43,7 @@ pub(crate) fn alter(
     check_node(node, &resource.resource_name)?;
     let names: BTreeSet<&str> = resource.configs.iter().map(|config| &*config.name).collect();
     if names.len() != resource.configs.len() {
-        return Err(Refusal::new(ErrorCode::InvalidRequest, "a logger is named twice"));
+        return Err(Refusal::new(ErrorCode::InvalidRequest, "duplicate logger name in the request"));
     }
     change_log_levels(|in_force| {
         let mut levels = in_force.clone();

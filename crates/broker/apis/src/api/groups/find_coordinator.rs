@@ -107,7 +107,7 @@ fn answer(broker: &Arc<Broker>, caller: &Caller, request: &FindCoordinatorReques
     let listener = caller.listener().to_owned();
     let check = |key: String| match kind.check(caller, &key) {
         Ok(()) if kind == Kind::Shares && share_coordinator::Key::parse(&key).is_none() => {
-            let why = format!("`{key}` is not GROUP:TOPIC-ID:PARTITION");
+            let why = format!("invalid key `{key}`: expected GROUP:TOPIC-ID:PARTITION");
             Err((key, Err(Refusal::new(ErrorCode::InvalidRequest, why))))
         }
         Ok(()) => Ok(key),
@@ -159,7 +159,7 @@ fn find(
         let leader = partition.map(|partition| partition.leader);
         let endpoints = broker.context.endpoints(&image, listener, false);
         let found = endpoints.into_iter().find(|endpoint| Some(endpoint.node) == leader);
-        found.ok_or_else(|| unavailable("its partition has no leader that can be reached on this listener"))
+        found.ok_or_else(|| unavailable("the coordinator partition has no leader reachable on this listener"))
     };
     keys.into_iter()
         .map(|key| {
@@ -230,7 +230,7 @@ async fn create_topic(broker: &Arc<Broker>, kind: Kind, caller: &Caller) -> Resu
         ErrorCode::None | ErrorCode::TopicAlreadyExists => Ok(()),
         code => {
             let why = response.topics.first().and_then(|topic| topic.error_message.as_deref()).unwrap_or_default();
-            Err(Refusal::new(code, format!("{why} ({replicas} says how many replicas)")))
+            Err(Refusal::new(code, format!("{why} (the replication factor is set by {replicas})")))
         }
     }
 }

@@ -53,7 +53,8 @@ pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request:
         for Asked { group_id, topics, unknown, answer, leadership } in asked {
             let mut outcome = settled(answer).await;
             if leadership.is_some_and(|claimed| !confirmed.contains(&claimed)) {
-                outcome = Err(Refusal::new(ErrorCode::NotCoordinator, "another node may coordinate the group by now"));
+                outcome =
+                    Err(Refusal::new(ErrorCode::NotCoordinator, "this node may no longer be the group coordinator"));
             }
             let is_asked_for_all = topics.is_empty() && unknown.is_empty();
             let mut group = group_answer(&coordinators.context.image(), version, group_id, topics, unknown, outcome);

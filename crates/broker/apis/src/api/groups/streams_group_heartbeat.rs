@@ -78,7 +78,7 @@ async fn with_topics(
     let failures: Vec<String> = unauthorized.into_iter().chain(not_made).collect();
     if !failures.is_empty() {
         let failure = failures.join("; ");
-        tracing::warn!(group_member = %response.member_id, %failure, "internal topics of a streams group cannot be made");
+        tracing::warn!(group_member = %response.member_id, %failure, "failed to create internal topics for a streams group");
         let status = response.status.iter_mut().flatten().find(|status| status.status_code == MISSING_INTERNAL_TOPICS);
         status.into_iter().for_each(|status| {
             status.status_detail = format!("{}; Creation failed: {failure}.", status.status_detail).into();

@@ -16,7 +16,7 @@ const PROTOCOL_REQUIRED_FROM: i16 = 5;
 pub(crate) fn handle(coordinators: &Coordinators, caller: &Caller, request: &SyncGroupRequest<'_>) -> Reply {
     let is_vague = request.protocol_type.is_none() || request.protocol_name.is_none();
     if caller.version() >= PROTOCOL_REQUIRED_FROM && is_vague {
-        let why = "protocol type and name must be given";
+        let why = "protocol type and protocol name are required";
         return caller.refuse(request, &Refusal::new(ErrorCode::InconsistentGroupProtocol, why));
     }
     if request.group_id.is_empty() {

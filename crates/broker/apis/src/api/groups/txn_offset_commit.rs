@@ -77,7 +77,10 @@ async fn committed(
         let joining = Joining { id, producer, partitions, adds };
         let code = join(coordinators, &joining).await.first().copied().unwrap_or(ErrorCode::None);
         if code != ErrorCode::None {
-            return Err(Refusal::new(code, "the transaction's coordinator refuses the group's offsets"));
+            return Err(Refusal::new(
+                code,
+                "the transaction coordinator refused to add the group's offsets to the transaction",
+            ));
         }
     }
     let answer = coordinators.groups.ask_if(

@@ -122,7 +122,7 @@ async fn keep_starts(
         match (code, followed) {
             (ErrorCode::None, Ok(Some(low_watermark))) => {
                 answer.low_watermark = low_watermark.0;
-                deleted.push(format!("records of {} before offset {start} are deleted", partition.tp));
+                deleted.push(format!("deleted records of {} before offset {start}", partition.tp));
             }
             // The next leader may have the records still.
             (ErrorCode::None, Ok(None)) => answer.error_code = ErrorCode::RequestTimedOut.code(),
@@ -192,7 +192,7 @@ fn want_start(
         HIGH_WATERMARK => None,
         offset if offset >= 0 => Some(Offset(offset)),
         offset => {
-            let why = format!("offset {offset} is neither -1 (the high watermark) nor a position in the log");
+            let why = format!("invalid offset {offset}: expected -1 (the high watermark) or an offset in the log");
             return Err(Refusal::new(ErrorCode::OffsetOutOfRange, why));
         }
     };

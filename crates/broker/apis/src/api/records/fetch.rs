@@ -28,7 +28,8 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
     let mut plan = match Plan::make(broker, caller, request) {
         Ok(plan) => plan,
         Err(code) => {
-            return caller.refuse(request, &Refusal::new(code, "the fetch session is not as the client has it"));
+            return caller
+                .refuse(request, &Refusal::new(code, "the client's fetch session does not match the broker's"));
         }
     };
     let is_nudge = plan.is_replica && plan.kind.session().is_none() && plan.targets.is_empty();
@@ -55,7 +56,7 @@ pub(crate) fn handle(broker: &Arc<Broker>, caller: &Caller, request: &FetchReque
         };
         let attempt = tiered::bring(&broker, caller.timers(), &plan, attempt, deadline).await;
         let answer = respond::encode(&broker, &caller, &plan, attempt);
-        answer.inspect_err(|reason| tracing::error!(%reason, "a Fetch could not be answered")).ok()
+        answer.inspect_err(|reason| tracing::error!(%reason, "failed to encode the Fetch response")).ok()
     }))
 }
 

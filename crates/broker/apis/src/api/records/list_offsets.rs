@@ -152,10 +152,11 @@ async fn find_in_tiers(
     let wait = Duration::from_millis(wait.and_then(|wait| wait.parse().ok()).unwrap_or(30_000));
     match caller.timers().within(wait, search).await {
         Some(Ok(found)) => found,
-        Some(Err(_)) => {
-            Err(Refusal::new(ErrorCode::UnknownServerError, "a search in tiered storage broke an invariant"))
-        }
-        None => Err(Refusal::new(ErrorCode::RequestTimedOut, "tiered storage did not answer in time")),
+        Some(Err(_)) => Err(Refusal::new(
+            ErrorCode::UnknownServerError,
+            "internal error: a tiered storage offset lookup broke an invariant",
+        )),
+        None => Err(Refusal::new(ErrorCode::RequestTimedOut, "tiered storage offset lookup timed out")),
     }
 }
 
@@ -181,7 +182,7 @@ impl<'a> Asked<'a> {
         let found = if !self.twice.contains(&named) {
             self.find(broker, caller, topic, wanted)
         } else if self.told.insert(named) {
-            Err(Refusal::new(ErrorCode::InvalidRequest, "the request names this partition twice"))
+            Err(Refusal::new(ErrorCode::InvalidRequest, "duplicate partition in the request"))
         } else {
             return None;
         };

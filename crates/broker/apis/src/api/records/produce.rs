@@ -208,7 +208,7 @@ fn answer(
         // Nothing tells an acks=0 producer of an error but a closed connection, on which it looks its metadata up
         // again.
         return match failed {
-            Some(refusal) => Reply::Close(format!("a Produce with acks=0 failed: {refusal}")),
+            Some(refusal) => Reply::Close(format!("Produce request with acks=0 failed: {refusal}")),
             None => Reply::Nothing,
         };
     }
@@ -297,7 +297,7 @@ fn too_late(ack: PendingAck, signal: &Arc<Signal>) -> Option<(PendingAck, Refusa
         Ok(true) => return None,
         Ok(false) => {
             let why =
-                "the batch was appended but not confirmed within the request's timeout; it may still become visible";
+                "the batch was appended but not acknowledged within the request timeout; it may still become visible";
             Refusal::new(ErrorCode::RequestTimedOut, why)
         }
         Err(refusal) => refusal,
@@ -331,7 +331,7 @@ fn check_acks(acks: i16) -> Result<(), Refusal> {
     if (-1..=1).contains(&acks) {
         return Ok(());
     }
-    Err(Refusal::new(ErrorCode::InvalidRequiredAcks, format!("acks={acks} is not one of -1 (all), 0 and 1")))
+    Err(Refusal::new(ErrorCode::InvalidRequiredAcks, format!("invalid acks={acks}: must be -1 (all), 0 or 1")))
 }
 
 /// Checks the WRITE permission. This comes first, so that no other error reveals anything about the topic.
@@ -358,7 +358,7 @@ fn find_partition(
         ProduceError { leader: leader.map(|(leader, epoch)| (leader.0, epoch.0)), ..ProduceError::from(refusal) }
     })?;
     if manager.context.is_internal(&partition.tp.topic) && caller.client_id() != ADMIN_CLIENT_ID {
-        let message = format!("topic {} is internal: only the brokers write to it", partition.tp.topic);
+        let message = format!("topic {} is internal: only brokers can write to it", partition.tp.topic);
         return Err(Refusal::new(ErrorCode::InvalidTopicException, message).into());
     }
     Ok(partition)
@@ -394,7 +394,7 @@ fn append(
         _ => {
             return Err(Refusal::new(
                 ErrorCode::InvalidRecord,
-                "a partition of a Produce request needs one record batch",
+                "each partition in a Produce request must contain one record batch",
             )
             .into());
         }
@@ -405,7 +405,10 @@ fn append(
     // The codec that the producer sent counts, not the topic's: an old producer may write to a topic that is kept in
     // zstd.
     if caller.version() < ZSTD_SINCE && attributes(data) & CODEC_MASK == ZSTD {
-        let why = format!("zstd needs Produce version {ZSTD_SINCE} or newer, this is version {}", caller.version());
+        let why = format!(
+            "zstd requires Produce version {ZSTD_SINCE} or later, but the request uses version {}",
+            caller.version()
+        );
         return Err(Refusal::new(ErrorCode::UnsupportedCompressionType, why).into());
     }
     let validated = record::validate(bytes, &policy, &mut scratch);

@@ -122,7 +122,7 @@ impl Settling {
     pub(super) async fn done(self) -> Told {
         let mut told = self.told;
         for (place, write) in self.writes {
-            let gone = || Err(Refusal::new(ErrorCode::UnknownServerError, "the node stops"));
+            let gone = || Err(Refusal::new(ErrorCode::UnknownServerError, "the node is shutting down"));
             told.insert(place, write.await.unwrap_or_else(|_| gone()));
         }
         told

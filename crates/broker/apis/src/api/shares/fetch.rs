@@ -75,7 +75,7 @@ pub(crate) fn handle(
             broker.coordinators.shares.leave(&broker.coordinators, &plan.group, &plan.wish.member, None);
         }
         let answer = respond::encode(&broker.context, &caller, &plan, attempt, told);
-        answer.inspect_err(|reason| tracing::error!(%reason, "a ShareFetch could not be answered")).ok()
+        answer.inspect_err(|reason| tracing::error!(%reason, "failed to encode the ShareFetch response")).ok()
     }))
 }
 
@@ -185,9 +185,10 @@ fn places(
         .flat_map(|topic| topic.partitions.iter().map(|partition| (topic.topic_id, partition.partition_index)));
     let named: Vec<Place> = named.collect();
     match request.share_session_epoch {
-        FIRST if has_said => {
-            Err(Refusal::new(ErrorCode::InvalidRequest, "a session cannot begin with acknowledgements"))
-        }
+        FIRST if has_said => Err(Refusal::new(
+            ErrorCode::InvalidRequest,
+            "the first request of a share session cannot contain acknowledgements",
+        )),
         FIRST => {
             let connection = cx.session.shares(&broker.coordinators);
             broker.coordinators.shares.sessions().begin(group, member, named.clone(), connection.number())?;

@@ -59,7 +59,7 @@ pub(super) async fn begin_states(broker: Arc<Broker>, of_node: Caller, group: Ar
     let mut outcomes: [BTreeMap<Uuid, BTreeSet<i32>>; 2] = Default::default();
     for (place, outcome) in begin(&broker, &of_node, &group, initialize.topics, state_epoch).await {
         if let Err(refusal) = &outcome {
-            tracing::warn!(%group, topic = %place.0, partition = place.1, %refusal, "a share group cannot read a partition yet");
+            tracing::warn!(%group, topic = %place.0, partition = place.1, %refusal, "failed to initialize partition state for a share group");
         }
         outcomes[usize::from(outcome.is_ok())].entry(place.0).or_default().insert(place.1);
     }

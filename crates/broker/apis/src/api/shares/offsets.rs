@@ -127,7 +127,9 @@ async fn describe_one(
                     summaries.insert((*topic, *partition), summary);
                 }
                 Ok(_) => return Err(mismatch()),
-                Err(refusal) => tracing::debug!(share = %key, %refusal, "it is not known where a share group is"),
+                Err(refusal) => {
+                    tracing::debug!(share = %key, %refusal, "failed to read the state summary of a share group")
+                }
             }
         }
     }

@@ -136,7 +136,7 @@ fn by_topic<'a>(
             partition_error_code: code.code(),
             ..AddPartitionsToTxnPartitionResult::default()
         };
-        topics.last_mut().expect("one was added").results_by_partition.push(result);
+        topics.last_mut().expect("a topic entry was just added").results_by_partition.push(result);
     }
     topics
 }
@@ -168,7 +168,10 @@ pub(crate) fn handle_offsets(broker: &Arc<Broker>, caller: &Caller, request: &Ad
         };
         let response = match understood(code, caller.version(), FENCED_SINCE) {
             ErrorCode::None => AddOffsetsToTxnResponse::default(),
-            code => AddOffsetsToTxnResponse::refusing(&Refusal::new(code, "the group's offsets are not added")),
+            code => AddOffsetsToTxnResponse::refusing(&Refusal::new(
+                code,
+                "failed to add the group's offsets to the transaction",
+            )),
         };
         caller.later(&response)
     }))

@@ -47,7 +47,7 @@ async fn describe(coordinators: &Coordinators, id: &str) -> Result<Entry, Refusa
     match ask(coordinators, id, |all, _, ticket, effects| all.describe(ticket, id, effects)).await? {
         txn_coordinator::Reply::Described(Some(entry)) => Ok(*entry),
         txn_coordinator::Reply::Described(None) => {
-            Err(Refusal::new(ErrorCode::TransactionalIdNotFound, "no producer has used the transactional id"))
+            Err(Refusal::new(ErrorCode::TransactionalIdNotFound, "transactional ID not found"))
         }
         _ => Err(mismatch()),
     }

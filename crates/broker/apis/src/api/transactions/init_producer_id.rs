@@ -19,7 +19,7 @@ const FENCED_SINCE: i16 = 4;
 
 pub(crate) fn handle(coordinators: &Arc<Coordinators>, caller: &Caller, request: &InitProducerIdRequest<'_>) -> Reply {
     if (request.producer_id == -1) != (request.producer_epoch == -1) {
-        let why = "a producer names both its id and its epoch, or neither (KIP-360)";
+        let why = "producer ID and epoch must both be set or both be omitted (KIP-360)";
         return caller.refuse(request, &Refusal::new(ErrorCode::InvalidRequest, why));
     }
     if let Err(refusal) = rights(caller, request) {

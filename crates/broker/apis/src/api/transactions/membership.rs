@@ -64,7 +64,7 @@ async fn ask_once(coordinators: &Coordinators, joining: &Joining<'_>) -> Result<
     }
     let endpoint = image.broker(leader).and_then(|other| other.endpoint(&coordinators.context.inter_broker_listener));
     let Some((host, port)) = endpoint else {
-        let why = format!("{topic}-{index} has no leader that can be reached");
+        let why = format!("{topic}-{index} has no leader that is reachable");
         return Err(Refusal::new(ErrorCode::CoordinatorNotAvailable, why));
     };
     let address = Address { host: host.to_owned(), port };

@@ -50,7 +50,7 @@ impl Listing {
         let (broker, request) = (Arc::clone(broker), request.clone());
         errands.add(async move {
             if let Err(refusal) = register_controller(&broker, &request).await {
-                tracing::debug!(%refusal, "the controller's registration is tried again");
+                tracing::debug!(%refusal, "controller registration failed; retrying");
             }
         });
     }

@@ -24,12 +24,12 @@ const ROLES: &[Role] = &[
     },
     Role {
         name: "produce",
-        purpose: "write to topics, also in transactions",
+        purpose: "write to topics, including in transactions",
         rights: &[(ResourceType::Topic, &[Operation::Write]), (ResourceType::TransactionalId, &[Operation::Write])],
     },
     Role {
         name: "observe",
-        purpose: "see what there is and how it is set, and no record",
+        purpose: "view each resource and how it is set up, without reading records",
         rights: &[
             (ResourceType::Topic, &[Operation::Describe, Operation::DescribeConfigs]),
             (ResourceType::Group, &[Operation::Describe, Operation::DescribeConfigs]),
@@ -39,7 +39,7 @@ const ROLES: &[Role] = &[
     },
     Role {
         name: "operate",
-        purpose: "change configs, partitions and replicas, and read no record",
+        purpose: "change configs, partitions and replicas, without reading records",
         rights: &[
             (
                 ResourceType::Topic,
@@ -89,7 +89,7 @@ impl FromStr for Rights {
             (Some(operation), _) => Ok(Rights::One(*operation)),
             (None, Some(role)) => Ok(Rights::Of(role.name)),
             (None, None) => {
-                Err("neither an operation, such as read, write or describe, nor a role of `thalweg acl roles`"
+                Err("expected an operation, such as read, write or describe, or a role from `thalweg acl roles`"
                     .to_owned())
             }
         }

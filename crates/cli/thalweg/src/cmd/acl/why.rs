@@ -21,7 +21,7 @@ pub(super) async fn explain(
     if !tells_super_users {
         eprintln!("thalweg: this broker does not tell its super.users: if the user is one, everything is allowed");
     }
-    let principal = Principal::parse(principal).ok_or_else(|| Failure::said("a user has a name"))?;
+    let principal = Principal::parse(principal).ok_or_else(|| Failure::said("the user name is missing or invalid"))?;
     let host = host.unwrap_or(IpAddr::V4(Ipv4Addr::LOCALHOST));
     for (kind, name, _) in needs_some(resources.to_vec())? {
         for operation in what.on(kind) {
@@ -37,7 +37,7 @@ pub(super) async fn explain(
             let may = if verdict.is_allowed { "may" } else { "may not" };
             output::line(format_args!("{principal} {may} {operation} {}: {}", action.resource, verdict.because))?;
             if !verdict.is_allowed && !matches!(verdict.because, Because::Acl(_)) {
-                output::line("  `thalweg acl allow` changes that")?;
+                output::line("  use `thalweg acl allow` to grant access")?;
             }
         }
     }

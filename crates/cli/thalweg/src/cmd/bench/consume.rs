@@ -26,7 +26,7 @@ pub(super) async fn run(
         }
     }
     if ends.is_empty() {
-        return Err(Failure::said(format!("{topic} is empty: `thalweg bench produce {topic}` fills it")));
+        return Err(Failure::said(format!("topic {topic} is empty; fill it with `thalweg bench produce {topic}`")));
     }
     let (mut progress, mut latencies) = (Progress::new("read", true), Latencies::new());
     let mut left = records.unwrap_or(u64::MAX);
@@ -34,8 +34,8 @@ pub(super) async fn run(
     while left > 0 && !consumer.is_idle() {
         let asked = Instant::now();
         let polled = tokio::time::timeout(timeout, consumer.poll()).await;
-        let polled =
-            polled.map_err(|_| Failure::said(format!("nothing of {topic} came for {} s", timeout.as_secs())))??;
+        let polled = polled
+            .map_err(|_| Failure::said(format!("received no records from {topic} for {} s", timeout.as_secs())))??;
         latencies.add(asked.elapsed());
         for records in polled {
             let (mut count, mut bytes) = (0, 0);
@@ -56,5 +56,5 @@ pub(super) async fn run(
     }
     let took = begun.elapsed();
     progress.end();
-    Ok(Figures { records: progress.records, bytes: progress.bytes, took, latencies, of: "wait for each answer" })
+    Ok(Figures { records: progress.records, bytes: progress.bytes, took, latencies, of: "fetch latency" })
 }

@@ -76,7 +76,7 @@ pub(super) async fn run(client: Client, load: &Load<'_>, options: ProducerOption
 fn take_known(under_way: &mut VecDeque<Sent>, latencies: &mut Latencies) -> Result<(), Failure> {
     while let Some((fate, since)) = under_way.front().and_then(|batch| batch.last.known()) {
         fate?;
-        let batch = under_way.pop_front().expect("it was just looked at");
+        let batch = under_way.pop_front().expect("the front batch was just checked");
         batch.at.iter().for_each(|at| latencies.add(since.saturating_duration_since(*at)));
     }
     Ok(())

@@ -9,7 +9,7 @@ use serde_json::json;
 pub(super) async fn add(admin: &Admin, node: i32, at: Option<&str>, format: Format) -> Result<(), Failure> {
     let quorum = admin.describe_quorum().await?;
     if quorum.voters.iter().any(|voter| voter.node_id == node) {
-        return Err(Failure::said(format!("controller {node} is a voter already")));
+        return Err(Failure::said(format!("controller {node} is already a voter")));
     }
     let found = quorum.observers.iter().find(|observer| observer.node_id == node);
     let Some(controller) = found else {
@@ -28,7 +28,7 @@ pub(super) async fn add(admin: &Admin, node: i32, at: Option<&str>, format: Form
     if endpoints.is_empty() {
         // Apache Kafka's controllers tell so of voters alone.
         return Err(Failure::said(format!(
-            "nobody says where controllers reach node {node}: give --at with the HOST:PORT of its controller listener"
+            "the controller endpoint of node {node} is unknown: use --at with the HOST:PORT of its controller listener"
         )));
     }
     admin.add_controller(controller, &endpoints).await?;
@@ -56,6 +56,7 @@ fn say(controller: &QuorumReplica, what: &str, format: Format) -> Result<(), Fai
 
 fn host_and_port(text: &str) -> Result<(String, u16), Failure> {
     let parsed = text.rsplit_once(':').and_then(|(host, port)| Some((host, port.parse().ok()?)));
-    let (host, port) = parsed.ok_or_else(|| Failure::said(format!("`{}` is not HOST:PORT", text.escape_debug())))?;
+    let (host, port) =
+        parsed.ok_or_else(|| Failure::said(format!("expected HOST:PORT, got `{}`", text.escape_debug())))?;
     Ok((host.trim_start_matches('[').trim_end_matches(']').to_owned(), port))
 }

@@ -119,7 +119,9 @@ impl Described {
         }
         match &self.health {
             Some(health) => print_under_replicated(health)?,
-            None => output::line("controllers, lag and under-replicated partitions need Describe on the cluster")?,
+            None => output::line(
+                "showing controllers, lag and under-replicated partitions requires Describe on the cluster",
+            )?,
         }
         if self.features.is_empty() {
             return Ok(());
@@ -199,6 +201,8 @@ fn print_under_replicated(health: &Health) -> Result<(), Failure> {
     output::table(&["PARTITION", "WHY"], &rows)?;
     match faults.len() - rows.len() {
         0 => Ok(()),
-        more => output::line(format_args!("and {more} more: `thalweg cluster health --output json` has all")),
+        more => {
+            output::line(format_args!("and {more} more; run `thalweg cluster health --output json` for the full list"))
+        }
     }
 }

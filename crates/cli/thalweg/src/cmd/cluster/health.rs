@@ -28,6 +28,6 @@ pub(super) async fn run(admin: &Admin, format: Format) -> Result<(), Failure> {
     }
     match faults.len() {
         0 => Ok(()),
-        count => Err(Failure::said(format!("{count} things are wrong with {summary}"))),
+        count => Err(Failure::said(format!("found {count} problems in {summary}"))),
     }
 }

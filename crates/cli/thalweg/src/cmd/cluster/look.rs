@@ -51,8 +51,13 @@ fn serving(cluster: &ClusterDescription, named: &[i32]) -> Result<Vec<i32>, Fail
     for (node, is_fenced) in cluster.brokers.iter().filter(|(node, _)| named.is_empty() || named.contains(&node.id)) {
         match (is_fenced, named.is_empty()) {
             (false, _) => serving.push(node.id),
-            (true, true) => eprintln!("thalweg: broker {} does not serve, and is left out", node.id),
-            (true, false) => return Err(Failure::said(format!("broker {} does not serve: start it", node.id))),
+            (true, true) => eprintln!("thalweg: skipping broker {}: it is fenced and does not serve requests", node.id),
+            (true, false) => {
+                return Err(Failure::said(format!(
+                    "broker {} is fenced and does not serve requests: start it",
+                    node.id
+                )));
+            }
         }
     }
     Ok(serving)

@@ -43,7 +43,9 @@ pub(super) async fn plan(admin: &Admin, aim: &Aim, execute: bool, format: Format
 
 fn placed(spots: &[Spot], topic: &str, partition: Option<i32>, to: &[i32]) -> Result<Vec<Move>, Failure> {
     if let Some((_, twice)) = to.iter().enumerate().find(|(at, broker)| to[..*at].contains(broker)) {
-        return Err(Failure::said(format!("--to names broker {twice} twice: each replica needs a broker of its own")));
+        return Err(Failure::said(format!(
+            "--to lists broker {twice} twice: each replica must be on a different broker"
+        )));
     }
     let is_asked = |spot: &&Spot| spot.topic == topic && partition.is_none_or(|partition| partition == spot.partition);
     let asked: Vec<&Spot> = spots.iter().filter(is_asked).collect();
@@ -124,7 +126,7 @@ pub(super) async fn elect(
         }
     };
     tell_refused(admin.elect_leaders(named.as_deref(), unclean).await?)?;
-    output::line("every partition that could has the leader that was asked for")
+    output::line("every eligible partition now has the leader you requested")
 }
 
 fn tell_refused(refused: Vec<Refused>) -> Result<(), Failure> {

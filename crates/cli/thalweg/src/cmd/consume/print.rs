@@ -82,7 +82,7 @@ impl Printer {
                     continue;
                 }
                 other => {
-                    return Err(format!("the format has an unknown %{}", other.map(String::from).unwrap_or_default()));
+                    return Err(format!("unknown format specifier %{}", other.map(String::from).unwrap_or_default()));
                 }
             };
             if !literal.is_empty() {

@@ -153,7 +153,7 @@ impl<'a> Reading<'a> {
         if let Source::Member(member) = self.source
             && let Err(error) = member.leave().await
         {
-            tracing::warn!(%error, "the group waits until this member's session ends");
+            tracing::warn!(%error, "failed to leave the group; it will wait for this member's session to expire");
         }
         read
     }
@@ -213,7 +213,7 @@ impl<'a> Reading<'a> {
     async fn assigned(&mut self, places: BTreeMap<Place, i64>) -> Result<(), Failure> {
         self.is_joining = false;
         if places.is_empty() {
-            eprintln!("thalweg: other members of the group have all partitions");
+            eprintln!("thalweg: all partitions are assigned to other members of the group");
         }
         for (place, position) in places {
             let end = self.client.offset_range(&place.0, place.1, self.isolation).await?.1;
@@ -233,9 +233,7 @@ impl<'a> Reading<'a> {
         }
         match member.commit(&printed).await {
             Err(error) if has_lost_its_partitions(&error) => {
-                eprintln!(
-                    "thalweg: the group has shared its partitions out anew, and other members read some records again"
-                );
+                eprintln!("thalweg: the group has rebalanced; other members will read some records again");
                 Ok(())
             }
             committed => Ok(committed?),
@@ -304,7 +302,7 @@ async fn until(moment: Option<Instant>) {
 
 /// Waits for a signal to end: a member commits and leaves its group first.
 pub(super) async fn signals() -> Result<(), Failure> {
-    let cannot = |error: io::Error| Failure::said(format!("cannot wait for signals: {error}"));
+    let cannot = |error: io::Error| Failure::said(format!("failed to install signal handlers: {error}"));
     let mut interrupt = signal(SignalKind::interrupt()).map_err(cannot)?;
     let mut terminate = signal(SignalKind::terminate()).map_err(cannot)?;
     tokio::select! {
@@ -323,7 +321,7 @@ pub(super) async fn reader_is_gone() {
         return std::future::pending().await;
     };
     if let Err(error) = watched.ready(Interest::ERROR).await {
-        tracing::debug!(%error, "the standard output cannot be watched");
+        tracing::debug!(%error, "failed to watch standard output");
         std::future::pending().await
     }
 }

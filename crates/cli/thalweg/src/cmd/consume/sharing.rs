@@ -59,7 +59,7 @@ async fn read(
             Err(_) if follow => return Ok(()),
             Err(_) => {
                 let seconds = command.connection.timeout().as_secs();
-                return Err(Failure::said(format!("the group gave this member no partition for {seconds} s")));
+                return Err(Failure::said(format!("no partitions were assigned to this member within {seconds} s")));
             }
         };
         if records.is_empty() && !follow {

@@ -102,7 +102,7 @@ async fn count(client: &Client, topic: &str, start: i64) -> Result<u64, Failure>
         let polled = tokio::time::timeout(SILENCE_MAX, consumer.poll()).await;
         let polled = polled.map_err(|_| {
             let (missing, seconds) = (expected - records, SILENCE_MAX.as_secs());
-            Failure::said(format!("{missing} changes of accounts have not come for {seconds} s"))
+            Failure::said(format!("timed out after {seconds} s waiting for {missing} account updates"))
         })??;
         for polled in polled {
             polled.for_each(&mut |record| {

@@ -101,7 +101,10 @@ impl Group {
                 return Ok(());
             }
             if Instant::now() > deadline {
-                return Err(Failure::said(format!("the consumers of group {} do not get their partitions", self.name)));
+                return Err(Failure::said(format!(
+                    "timed out waiting for partition assignments in group {}",
+                    self.name
+                )));
             }
             tokio::time::sleep(PAUSE).await;
         }
@@ -128,7 +131,7 @@ impl Group {
         let response = frame.decode().map_err(client::Error::from)?;
         if response.error_code != 0 {
             let why = response.error_message.unwrap_or_default();
-            return Err(Failure::said(format!("group {} refuses a consumer: {why}", self.name)));
+            return Err(Failure::said(format!("group {} rejected a consumer: {why}", self.name)));
         }
         member.epoch = response.member_epoch;
         if let Some(assignment) = response.assignment {

@@ -153,7 +153,7 @@ impl Drop for Nodes {
         }
         for process in &mut running {
             if let Err(error) = process.wait() {
-                eprintln!("thalweg: a node's end cannot be awaited: {error}");
+                eprintln!("thalweg: failed to wait for a node to exit: {error}");
             }
         }
     }
@@ -183,7 +183,7 @@ impl Member {
             return Ok(());
         }
         let log = std::fs::read_to_string(self.folder.join("log")).unwrap_or_default();
-        let last = log.lines().last().unwrap_or("it said nothing");
+        let last = log.lines().last().unwrap_or("no log output");
         Err(Failure::said(format!("node {} does not serve: {last}", self.id)))
     }
 }
@@ -195,7 +195,7 @@ fn free_addresses(count: i32, default: bool) -> Result<Vec<SocketAddr>, Failure>
     let bound: Result<Vec<TcpListener>, _> =
         first.into_iter().chain(others).take(count.unsigned_abs() as usize).collect();
     let addresses = bound.and_then(|all| all.iter().map(TcpListener::local_addr).collect());
-    addresses.map_err(|error| Failure::said(format!("no port is free: {error}")))
+    addresses.map_err(|error| Failure::said(format!("failed to find a free port: {error}")))
 }
 
 /// The times between confirmed records.
@@ -252,7 +252,7 @@ pub(super) fn aside<T: Send + 'static>(
 }
 
 pub(super) fn broken<E>(_: E) -> Failure {
-    Failure::said("the demo broke an invariant")
+    Failure::said("internal error: the demo broke an invariant")
 }
 
 fn on(path: &Path) -> impl Fn(std::io::Error) -> Failure {

@@ -153,7 +153,7 @@ where
 
 fn join<T>(threads: Threads<T>) -> Result<Vec<T>, Failure> {
     let ended = |thread: std::thread::JoinHandle<Result<T, Failure>>| {
-        thread.join().unwrap_or_else(|_| Err(Failure::said("a thread of the demo broke an invariant")))
+        thread.join().unwrap_or_else(|_| Err(Failure::said("internal error: a demo thread broke an invariant")))
     };
     threads.into_iter().map(ended).collect()
 }
@@ -253,13 +253,13 @@ impl Check<'_> {
     fn see(&mut self, key: &[u8], value: &[u8]) {
         let name = String::from_utf8_lossy(key);
         let Some((index, number)) = self.next.get_mut(key) else {
-            self.fault = Some(format!("key {name} came to a partition that is not its own"));
+            self.fault = Some(format!("key {name} arrived on the wrong partition"));
             return;
         };
         self.plan.write_event(&mut self.expected, *index, *number);
         if value != self.expected.as_bytes() {
             let got = String::from_utf8_lossy(value);
-            self.fault = Some(format!("key {name}: event {number} was due and this came: {got}"));
+            self.fault = Some(format!("key {name}: expected event {number}, got: {got}"));
             return;
         }
         *number += 1;
@@ -289,7 +289,11 @@ async fn read(plan: &Plan, starts: &BTreeMap<i32, i64>, index: usize) -> Result<
     while check.missing > 0 {
         let records = tokio::time::timeout(SILENCE_MAX, consumer.poll()).await;
         let records = records.map_err(|_| {
-            Failure::said(format!("{} events have not come for {} s", check.missing, SILENCE_MAX.as_secs()))
+            Failure::said(format!(
+                "{} events are still missing after waiting {} s",
+                check.missing,
+                SILENCE_MAX.as_secs()
+            ))
         })??;
         for records in records {
             records.for_each(&mut |record| {
@@ -311,7 +315,7 @@ async fn check_ends(plan: &Plan, starts: &BTreeMap<i32, i64>) -> Result<(), Fail
     if appended.unsigned_abs() == plan.records {
         return Ok(());
     }
-    Err(Failure::said(format!("{} events were sent and {appended} records were appended", plan.records)))
+    Err(Failure::said(format!("{} events were sent, but {appended} records were appended", plan.records)))
 }
 
 #[cfg(test)]

@@ -53,7 +53,9 @@ async fn wait_for_the_store(plan: &Plan) -> Result<i64, Failure> {
             return Ok(left);
         }
         if Instant::now() > deadline {
-            return Err(Failure::said("the store has not taken the rides in time: the node's log says why"));
+            return Err(Failure::said(
+                "timed out waiting for the rides to be uploaded to tiered storage; see the node's log",
+            ));
         }
         tokio::time::sleep(LOOK).await;
     }
@@ -62,9 +64,6 @@ async fn wait_for_the_store(plan: &Plan) -> Result<i64, Failure> {
 fn tell(report: &Report, store: &Path, left: i64, read: u64, took: Duration) -> Result<(), Failure> {
     let say = |what: &str, text: String| line(format_args!("{what:<10} {text}"));
     say("sent", format!("{} rides, {}", grouped(report.records), size(report.bytes)))?;
-    say("tiered", format!("{} are left on the disk; the rest is in {}", size(left.unsigned_abs()), store.display()))?;
-    say(
-        "read",
-        format!("verified {read} records in {:.2} s, from the first on: each as it was sent", took.as_secs_f64()),
-    )
+    say("tiered", format!("{} left on local disk; the rest is in {}", size(left.unsigned_abs()), store.display()))?;
+    say("read", format!("verified {read} records from the beginning in {:.2} s: all intact", took.as_secs_f64()))
 }

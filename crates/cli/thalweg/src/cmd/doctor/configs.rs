@@ -55,19 +55,20 @@ fn of_topic(topic: &str, configs: &Values, replicas: usize) -> Vec<Finding> {
     let deletes = configs.get("cleanup.policy").is_none_or(|(policy, _)| policy.contains("delete"));
     let (kept_ms, segment_ms) = (number("retention.ms").unwrap_or(-1), number("segment.ms").unwrap_or(0));
     if !deletes && is_set("retention.ms") && kept_ms >= 0 {
-        let why = "retention.ms is set, and has no effect: cleanup.policy does not say delete";
+        let why = "retention.ms is set but has no effect: cleanup.policy does not say `delete`";
         findings.push(Finding::warning(&about, why, set("cleanup.policy=compact,delete")));
     }
     if deletes && (0..segment_ms).contains(&kept_ms) {
         let why = format!(
-            "retention.ms is {kept_ms}, but a segment goes as a whole and grows for up to segment.ms, {segment_ms}: records may stay for so much longer"
+            "retention.ms is {kept_ms}, but only whole segments are deleted and segment.ms is {segment_ms}: records \
+             may be retained that much longer"
         );
         findings.push(Finding::warning(&about, why, set(&format!("segment.ms={}", kept_ms.max(1)))));
     }
     let (kept, segment) = (number("retention.bytes").unwrap_or(-1), number("segment.bytes").unwrap_or(0));
     if deletes && (0..segment).contains(&kept) {
         let why =
-            format!("retention.bytes is {kept}, but a segment goes as a whole and has up to segment.bytes, {segment}");
+            format!("retention.bytes is {kept}, but only whole segments are deleted and segment.bytes is {segment}");
         findings.push(Finding::warning(&about, why, set(&format!("segment.bytes={}", (kept / 2).max(1 << 20)))));
     }
     let unclean = configs.get("unclean.leader.election.enable").is_some_and(|(value, _)| value == "true");
@@ -88,9 +89,9 @@ fn of_brokers(configs: &Values, brokers: usize) -> Vec<Finding> {
         ("share.coordinator.state.topic.replication.factor", "share groups"),
     ] {
         if let Some(factor) = number(configs, name).filter(|factor| *factor > brokers) {
-            let why = format!("{name} is {factor}, and the cluster has {brokers} brokers: {of} cannot begin");
+            let why = format!("{name} is {factor}, but the cluster has {brokers} brokers: {of} cannot be used");
             findings.push(Finding::error(
-                "configs of the brokers",
+                "broker configs",
                 why,
                 format!("set {name}={brokers} in server.properties, or add brokers"),
             ));
@@ -100,12 +101,8 @@ fn of_brokers(configs: &Values, brokers: usize) -> Vec<Finding> {
     if let (Some(in_sync), Some(factor)) = (number(configs, pair.0), number(configs, pair.1))
         && in_sync > factor
     {
-        let why = format!("{} is {in_sync} and {} is {factor}: no transaction can be written down", pair.0, pair.1);
-        findings.push(Finding::error(
-            "configs of the brokers",
-            why,
-            format!("set {}={factor} in server.properties", pair.0),
-        ));
+        let why = format!("{} is {in_sync} but {} is {factor}: transaction state cannot be written", pair.0, pair.1);
+        findings.push(Finding::error("broker configs", why, format!("set {}={factor} in server.properties", pair.0)));
     }
     findings
 }

@@ -24,7 +24,7 @@ pub(super) fn look(config: Option<&Path>) -> Result<Vec<Finding>, Failure> {
             findings.extend(errors.into_iter().map(|error| Finding::error(&about, error, cure)));
         }
         Ok(startup) => {
-            let cure = "leave the line out, or live without its effect";
+            let cure = "remove the line, or accept that it has no effect";
             findings.extend(startup.warnings.into_iter().map(|warning| Finding::warning(&about, warning.0, cure)));
             let mut dirs = startup.config.log_dirs;
             dirs.push(startup.config.metadata_log_dir);
@@ -41,7 +41,7 @@ fn descriptors(limit: u64) -> Option<Finding> {
         Finding::warning(
             "open files",
             format!("a node that is started here may have {limit} of them, connections included"),
-            "raise the hard limit: `ulimit -Hn 100000` as root, or LimitNOFILE=100000 in the unit of systemd",
+            "raise the hard limit: `ulimit -Hn 100000` as root, or LimitNOFILE=100000 in the systemd unit",
         )
     })
 }
@@ -51,15 +51,15 @@ fn log_dir(dir: &Path) -> Option<Finding> {
     let metadata = match std::fs::metadata(dir) {
         Ok(metadata) => metadata,
         Err(error) => {
-            let cure = "mount its disk, or make it with `thalweg storage format`";
+            let cure = "mount its disk, or create it with `thalweg storage format`";
             return Some(Finding::error(about, error.to_string(), cure));
         }
     };
     if !metadata.is_dir() {
-        return Some(Finding::error(about, "it is no folder", "name another one in log.dirs"));
+        return Some(Finding::error(about, "it is no folder", "specify another one in log.dirs"));
     }
     if rustix::fs::access(dir, rustix::fs::Access::WRITE_OK).is_err() {
-        let cure = "give it to the user that runs the node, such as with chown";
+        let cure = "change its owner to the user that runs the node, for example with chown";
         return Some(Finding::error(about, "this user cannot write to it", cure));
     }
     let volume = rustix::fs::statvfs(dir).ok()?;

@@ -26,7 +26,8 @@ pub(super) async fn bootstrap(addresses: &str, security: &Security, timeout: Dur
     let mut findings = Vec::new();
     for address in addresses.split(',').map(str::trim).filter(|address| !address.is_empty()) {
         if let Err(why) = connect(address, security.clone(), timeout).await {
-            let cure = "start the node there, or name another address with --bootstrap; a firewall may be in between";
+            let cure =
+                "start the node at that address, or specify another with --bootstrap; a firewall may be blocking it";
             findings.push(Finding::error(format!("address {address}"), why, cure));
         }
     }
@@ -42,10 +43,16 @@ pub(super) async fn advertised(admin: &Admin, security: &Security, bootstrap: &s
         let about = format!("advertised address of broker {}", node.id);
         let cure = "set advertised.listeners of that broker to a name that all of its clients can reach";
         if let Err(why) = connect(&node.address(), security.clone(), CONNECT_TIMEOUT).await {
-            findings.push(Finding::error(about, format!("clients are sent to {}: {why}", node.address()), cure));
+            findings.push(Finding::error(
+                about,
+                format!("clients are told to connect to {}: {why}", node.address()),
+                cure,
+            ));
         } else if is_loopback(&node.host) && (came_from_afar || brokers.len() > 1) {
-            let why =
-                format!("clients are sent to {}, which on another machine is that machine itself", node.address());
+            let why = format!(
+                "clients are told to connect to {}, which is a loopback address that other machines cannot reach",
+                node.address()
+            );
             findings.push(Finding::warning(about, why, cure));
         }
     }

@@ -213,14 +213,14 @@ fn offset_row(row: &Row) -> Vec<String> {
 fn note(row: &Row) -> Option<String> {
     let ((topic, partition), lag) = (&row.place, &row.lag);
     if lag.next == NextRecord::Unreachable {
-        return Some(format!("{topic}-{partition}: has no leader, so how far the group is behind is not known"));
+        return Some(format!("{topic}-{partition}: has no leader, so the lag of the group is unknown"));
     }
     if row.in_transactions > 0 {
         let behind = row.in_transactions;
         return Some(format!("{topic}-{partition}: {behind} more are behind the start of an open transaction"));
     }
     let Some(committed) = lag.committed else {
-        let nothing = format!("{topic}-{partition}: nothing is committed, so all records of the log count");
+        let nothing = format!("{topic}-{partition}: nothing is committed, so all records in the log count as lag");
         return row.records.filter(|records| *records > 0).map(|_| nothing);
     };
     if lag.log_end < 0 {
@@ -233,8 +233,9 @@ fn note(row: &Row) -> Option<String> {
              begins at {first_kept}"
         ));
     }
-    (committed > lag.log_end)
-        .then(|| format!("{topic}-{partition}: {committed} was committed, after the end {}", lag.log_end))
+    (committed > lag.log_end).then(|| {
+        format!("{topic}-{partition}: committed offset {committed} is beyond the log end offset {}", lag.log_end)
+    })
 }
 
 fn as_json(group: &GroupDescription, rows: &[Row], why: bool) -> Result<Value, Failure> {

@@ -9,7 +9,7 @@ use serde_json::Value;
 pub(super) fn value(group: &GroupDescription) -> Result<Value, Failure> {
     let Some(json) = &group.journal else { return Ok(Value::Null) };
     let mut journal: Value = serde_json::from_str(json).map_err(|error| {
-        Failure::said(format_args!("broker {} sent a journal that cannot be read: {error}", group.coordinator))
+        Failure::said(format_args!("the rebalance history from broker {} cannot be read: {error}", group.coordinator))
     })?;
     if let Some(rebalances) = journal.as_array_mut() {
         rebalances.reverse();
@@ -31,7 +31,7 @@ fn lines(group: &GroupDescription) -> Result<Vec<String>, Failure> {
             format!("broker {coordinator}, the coordinator, keeps no journal of rebalances: Apache Kafka has none"),
         ],
         Some([]) => {
-            vec![String::new(), format!("no rebalance since broker {coordinator} coordinates the group")]
+            vec![String::new(), format!("no rebalance since broker {coordinator} became the group's coordinator")]
         }
         Some(rebalances) => rebalances.iter().flat_map(rebalance_lines).collect(),
     })

@@ -31,14 +31,14 @@ pub(crate) struct Lag {
 fn since(text: &str) -> Result<i64, String> {
     parse_duration_millis(text)
         .filter(|millis| *millis > 0)
-        .ok_or_else(|| "not a duration such as 90m, 24h or 7d".to_owned())
+        .ok_or_else(|| "expected a duration such as 90m, 24h or 7d".to_owned())
 }
 
 /// The coordinator's report that a description came with; `None` from one that counts nothing, as Kafka.
 pub(super) fn report(group: &GroupDescription) -> Result<Option<Value>, Failure> {
     let Some(json) = &group.lag else { return Ok(None) };
     let unreadable = |why: &dyn std::fmt::Display| {
-        Failure::said(format_args!("broker {} sent a report of the lag that cannot be read: {why}", group.coordinator))
+        Failure::said(format_args!("the lag report from broker {} cannot be read: {why}", group.coordinator))
     };
     let report: Value = serde_json::from_str(json).map_err(|error| unreadable(&error))?;
     match report["error"].as_str() {
@@ -51,7 +51,7 @@ pub(super) fn report(group: &GroupDescription) -> Result<Option<Value>, Failure>
 pub(super) fn hidden(group: &GroupDescription) -> Result<Option<String>, Failure> {
     let count = report(group)?.and_then(|report| report["hidden_topics"].as_u64());
     Ok(count.map(|count| {
-        format!("{count} more topics of group {} are hidden from you: that takes the right to describe them", group.id)
+        format!("{count} more topics of group {} are hidden: you need Describe permission on them", group.id)
     }))
 }
 

@@ -93,7 +93,7 @@ pub(super) fn topic(text: &str) -> Result<Topic, String> {
     };
     match read {
         Some(partitions) if !name.is_empty() => Ok(Topic { name: name.to_owned(), partitions }),
-        _ => Err(format!("`{text}` is not TOPIC or TOPIC:P,P..")),
+        _ => Err(format!("expected TOPIC or TOPIC:P,P.., got `{text}`")),
     }
 }
 
@@ -102,7 +102,7 @@ fn time(text: &str) -> Result<i64, String> {
 }
 
 fn duration(text: &str) -> Result<i64, String> {
-    parse_duration_millis(text).ok_or_else(|| "not a duration such as 90s, 15m, 2h, 7d or P1DT2H".to_owned())
+    parse_duration_millis(text).ok_or_else(|| "expected a duration such as 90s, 15m, 2h, 7d or P1DT2H".to_owned())
 }
 
 /// A partition whose offset moves.
@@ -127,7 +127,7 @@ pub(super) async fn run(admin: &Admin, reset: &Reset, format: Format) -> Result<
     };
     let places = places(admin, reset, &committed).await?;
     if places.is_empty() {
-        return Err(Failure::said(format_args!("group {group} has committed no offsets: say which with --topic")));
+        return Err(Failure::said(format_args!("group {group} has no committed offsets: specify topics with --topic")));
     }
     let mut moved = Vec::new();
     for place in places {
@@ -158,7 +158,7 @@ async fn refuse_members(admin: &Admin, group: &str) -> Result<(), Failure> {
             Ok(())
         }
         Ok(found) => Err(Failure::said(format_args!(
-            "group {group} is in state {} with {} members: stop them first, for what they commit would undo a reset",
+            "group {group} is in state {} with {} members: stop them first, or their commits would undo the reset",
             found.state,
             found.members.len()
         ))),
@@ -200,7 +200,7 @@ async fn target(admin: &Admin, to: &To, place: Place, from: Option<i64>) -> Resu
     } else if let Some(by) = to.shift_by {
         let Some(from) = from else {
             return Err(Failure::said(format_args!(
-                "nothing is committed for {topic}-{partition}, so it cannot shift"
+                "cannot shift the offset: nothing is committed for {topic}-{partition}"
             )));
         };
         from.saturating_add(by)
@@ -237,7 +237,7 @@ fn print(moved: &[Moved], executed: bool, format: Format) -> Result<(), Failure>
         }
     }
     if !executed {
-        eprintln!("thalweg: nothing was changed; --execute does it");
+        eprintln!("thalweg: nothing was changed; use --execute to apply the reset");
     }
     Ok(())
 }

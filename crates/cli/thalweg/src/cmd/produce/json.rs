@@ -40,7 +40,7 @@ pub(super) fn read(line: &[u8]) -> Result<Read, String> {
             "headers" => read.headers = headers(value)?,
             _ => {
                 let known = "topic, partition, offset, timestamp, key, value, headers";
-                return Err(format!("a record has no `{}`, but {known}", name.escape_debug()));
+                return Err(format!("a record has no `{}` field; valid fields are {known}", name.escape_debug()));
             }
         }
     }

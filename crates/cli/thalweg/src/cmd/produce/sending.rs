@@ -71,8 +71,9 @@ fn check_level(compression: Compression) -> Result<(), Failure> {
     let Some(level) = compression.level else { return Ok(()) };
     let name = compression.codec.name();
     let row = config::topic_row(&format!("compression.{name}.level"));
-    let row =
-        row.ok_or_else(|| Failure::said(format!("compression {name} has no levels: leave --compression-level out")))?;
+    let row = row.ok_or_else(|| {
+        Failure::said(format!("{name} compression does not support levels: omit --compression-level"))
+    })?;
     row.check(&level.to_string()).map_err(Failure::said)
 }
 

@@ -31,10 +31,12 @@ fn tell(state: &State, reader: &Version, writer: &Version, roles: Roles) -> Resu
     let (new, old) = (state.schema(reader).map_err(said)?, state.schema(writer).map_err(said)?);
     let (reader, writer) = (reader.version, writer.version);
     match new.differences(&old, roles) {
-        None => line(format_args!("version {reader} and version {writer} are of two formats")),
-        Some(found) if found.is_empty() => line(format_args!("version {reader} reads data of version {writer}")),
+        None => line(format_args!("version {reader} and version {writer} have different schema types")),
+        Some(found) if found.is_empty() => {
+            line(format_args!("version {reader} can read data written with version {writer}"))
+        }
         Some(found) => {
-            line(format_args!("version {reader} does not read all data of version {writer}:"))?;
+            line(format_args!("version {reader} cannot read all data written with version {writer}:"))?;
             found.iter().try_for_each(|difference| line(format_args!("  {}", difference.description)))
         }
     }

@@ -29,11 +29,11 @@ pub(crate) struct Source {
 }
 
 fn kind(text: &str) -> Result<SchemaType, String> {
-    SchemaType::from_name(&text.to_ascii_uppercase()).ok_or_else(|| "neither avro, json nor protobuf".to_owned())
+    SchemaType::from_name(&text.to_ascii_uppercase()).ok_or_else(|| "expected avro, json or protobuf".to_owned())
 }
 
 fn reference(text: &str) -> Result<Reference, String> {
-    let (name, subject) = text.split_once('=').ok_or("it is not NAME=SUBJECT[:VERSION]")?;
+    let (name, subject) = text.split_once('=').ok_or("expected NAME=SUBJECT[:VERSION]")?;
     let (subject, version) = match subject.rsplit_once(':').map(|(subject, version)| (subject, version.parse())) {
         Some((subject, Ok(version))) => (subject, version),
         _ => (subject, -1),
@@ -97,7 +97,7 @@ pub(super) fn export(state: &State, prefix: Option<String>) -> Result<(), Failur
         };
         let (ready, later): (Vec<&Value>, Vec<&Value>) = left.into_iter().partition(is_ready);
         if ready.is_empty() {
-            return Err(Failure::said("schemas refer to each other in a circle"));
+            return Err(Failure::said("the schemas have circular references"));
         }
         for schema in ready {
             waiting.remove(&place(schema));
@@ -118,12 +118,12 @@ pub(super) fn import(file: &Path) -> Result<Vec<Change>, Failure> {
     let mut changes = Vec::new();
     let mut subjects = BTreeSet::new();
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-        let wrong = |why: String| Failure::said(format!("line {number} is no exported schema: {why}"));
+        let wrong = |why: String| Failure::said(format!("line {number} is not a valid exported schema: {why}"));
         let json: Value = serde_json::from_str(line).map_err(|error| wrong(error.to_string()))?;
-        let subject = json["subject"].as_str().ok_or_else(|| wrong("it has no subject".to_owned()))?.to_owned();
+        let subject = json["subject"].as_str().ok_or_else(|| wrong("missing subject".to_owned()))?.to_owned();
         let schema = NewSchema::from_json(&json).map_err(said)?;
         if schema.id.is_none() || schema.version.is_none() {
-            return Err(wrong("it has no id or no version".to_owned()));
+            return Err(wrong("missing id or version".to_owned()));
         }
         if subjects.insert(subject.clone()) {
             let mode = "IMPORT".to_owned();

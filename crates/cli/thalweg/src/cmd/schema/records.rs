@@ -91,8 +91,11 @@ impl Decoder {
 
 fn read_alone(file: &Path) -> Result<Schema, Failure> {
     let new = files::read_schema(file, None, Vec::new())?;
-    let kind =
-        new.kind.as_deref().and_then(schema_formats::SchemaType::from_name).expect("the file's name has told it");
+    let kind = new
+        .kind
+        .as_deref()
+        .and_then(schema_formats::SchemaType::from_name)
+        .expect("the schema type was derived from the file name");
     Schema::parse(kind, &new.text, &[]).map_err(|why| Failure::said(format!("{}: {why}", file.display())))
 }
 
@@ -149,11 +152,12 @@ async fn find(client: &Client, wanted: &str, subject: &str) -> Result<(i32, Arc<
 
 impl Encoder {
     pub(crate) fn key(&self, key: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
-        encode(self.key.as_ref(), key).map_err(|why| Failure::said(format!("a key is not sent: {why}")))
+        encode(self.key.as_ref(), key).map_err(|why| Failure::said(format!("failed to encode a record key: {why}")))
     }
 
     pub(crate) fn value(&self, value: Option<&[u8]>) -> Result<Option<Vec<u8>>, Failure> {
-        encode(self.value.as_ref(), value).map_err(|why| Failure::said(format!("a value is not sent: {why}")))
+        encode(self.value.as_ref(), value)
+            .map_err(|why| Failure::said(format!("failed to encode a record value: {why}")))
     }
 }
 
@@ -162,6 +166,6 @@ fn encode(schema: Option<&(i32, Arc<Schema>)>, text: Option<&[u8]>) -> Result<Op
     let (Some((id, schema)), Some(text)) = (schema, text) else { return Ok(None) };
     // Words are easier to type without quotes.
     let json = serde_json::from_slice(text).or_else(|_| std::str::from_utf8(text).map(Value::from));
-    let json = json.map_err(|_| "it is neither JSON nor a text".to_owned())?;
+    let json = json.map_err(|_| "the input is neither JSON nor UTF-8 text".to_owned())?;
     schema.encode(&json, Form::People).map(|data| Some(wire::frame(*id, &data))).map_err(|why| format!("{why}: {json}"))
 }

@@ -43,7 +43,7 @@ impl Authority {
             let path = dir.join(name);
             let text = std::fs::read_to_string(&path);
             text.map_err(|error| {
-                Failure::said(format!("{}: {error}; `thalweg security init` makes it", path.display()))
+                Failure::said(format!("{}: {error}; create it with `thalweg security init`", path.display()))
             })
         };
         let key = KeyPair::from_pem(&read(KEY)?).map_err(failed)?;

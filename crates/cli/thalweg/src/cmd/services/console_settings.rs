@@ -112,8 +112,9 @@ fn require_oauth(access: &ClusterAccess) -> Result<(), Failure> {
         return Ok(());
     }
     Err(Failure::said(
-        "--console-oidc: the brokers would not accept the provider's tokens. Give them a listener with \
-         sasl.enabled.mechanisms=OAUTHBEARER, and `thalweg console` a --command-config with sasl.mechanism=OAUTHBEARER",
+        "--console-oidc: the brokers would not accept the provider's tokens. Configure a listener with \
+         sasl.enabled.mechanisms=OAUTHBEARER, and pass `thalweg console` a --command-config with \
+         sasl.mechanism=OAUTHBEARER",
     ))
 }
 

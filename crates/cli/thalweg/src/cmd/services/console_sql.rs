@@ -40,7 +40,9 @@ impl SqlProcesses {
         running.retain(|slot| slot.strong_count() > 0);
         if running.iter().filter_map(Weak::upgrade).filter(|other| **other == owner).count() >= STATEMENTS_PER_USER_MAX
         {
-            return Err(io::Error::other(format!("you already run {STATEMENTS_PER_USER_MAX} statements; stop one")));
+            return Err(io::Error::other(format!(
+                "you are already running {STATEMENTS_PER_USER_MAX} statements; stop one first"
+            )));
         }
         if running.len() >= STATEMENTS_MAX {
             return Err(io::Error::other(format!("{STATEMENTS_MAX} statements are already running; retry later")));
@@ -73,7 +75,7 @@ impl Sql for SqlProcesses {
         Box::pin(async move {
             let _slot = slot?;
             let mut child = command.spawn()?;
-            let (mut input, output) = child.stdin.take().zip(child.stdout.take()).expect("both are pipes");
+            let (mut input, output) = child.stdin.take().zip(child.stdout.take()).expect("stdin and stdout are piped");
             input.write_all(&serde_json::to_vec(&request)?).await?;
             drop(input);
             forward(output, &masks, &lines).await?;
@@ -108,7 +110,9 @@ async fn forward(output: ChildStdout, masks: &Masks, lines: &Sender) -> io::Resu
             continue;
         };
         if let Some(topic) = topics.iter().filter_map(Value::as_str).find(|topic| masks.hide_some_of(topic)) {
-            return Err(io::Error::other(format!("fields of {topic} are hidden here, so no statement reads it")));
+            return Err(io::Error::other(format!(
+                "topic {topic} has masked fields, so it cannot be queried from this console"
+            )));
         }
     }
 }

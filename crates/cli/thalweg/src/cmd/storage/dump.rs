@@ -283,7 +283,7 @@ fn txn_index(path: &Path, format: Format) -> Result<(), Failure> {
 
 fn producer_snapshot(path: &Path, format: Format) -> Result<(), Failure> {
     let states = ProducerStates::from_snapshot(&read(path)?)
-        .ok_or_else(|| Failure::said(format!("{} is damaged: its checksum or length is wrong", path.display())))?;
+        .ok_or_else(|| Failure::said(format!("{} is corrupt: invalid checksum or length", path.display())))?;
     for (id, entry) in states.iter() {
         let last = entry.batches.back().map_or(-1, |batch| batch.last_offset.0);
         let open = entry.txn_first_offset.map_or("none".to_owned(), |offset| offset.to_string());

@@ -66,7 +66,7 @@ pub(super) fn run(args: &FormatArgs) -> Result<(), Failure> {
     let users = users.map_err(|why| Failure::said(format!("--add-scram: {why}")))?;
     let empty = unformatted(&all_dirs(&config), args, &config, cluster_id)?;
     if empty.is_empty() {
-        return say(args, "all log dirs are formatted already", &[], &levels);
+        return say(args, "all log directories are already formatted", &[], &levels);
     }
     Formatting { config: &config, cluster_id, levels: &levels, voters: voters.as_ref(), users: &users }
         .write(&empty, &mut rng)?;
@@ -190,7 +190,7 @@ fn unformatted(
             )));
         }
         if !args.ignore_formatted {
-            let hint = "use --ignore-formatted to leave it and format the others";
+            let hint = "use --ignore-formatted to skip it and format the others";
             return Err(Failure::said(format!("{} is formatted already: {hint}", dir.display())));
         }
     }
@@ -229,7 +229,7 @@ fn initial_voters(args: &FormatArgs, config: &NodeConfig, rng: &mut SeededRng) -
 /// This controller as the only voter.
 fn standalone(config: &NodeConfig, rng: &mut SeededRng) -> Result<Voters, Failure> {
     if !config.roles.controller {
-        return Err(Failure::said("--standalone is for a controller, and this node is none"));
+        return Err(Failure::said("--standalone requires the controller role, which this node does not have"));
     }
     let id = Uuid::random(rng);
     let voter = match config.listeners.iter().find(|listener| listener.is_controller) {
@@ -276,7 +276,7 @@ fn levels_of(release: MetadataVersion, config: &NodeConfig) -> BTreeMap<String, 
 fn feature_levels(args: &FormatArgs, config: &NodeConfig) -> Result<BTreeMap<String, i16>, Failure> {
     let asked: BTreeMap<String, i16> = args.feature.iter().cloned().collect();
     if asked.contains_key(METADATA_VERSION) && args.release_version.is_some() {
-        return Err(Failure::said("give either --release-version or --feature metadata.version=LEVEL"));
+        return Err(Failure::said("specify either --release-version or --feature metadata.version=LEVEL, not both"));
     }
     let release = match (&args.release_version, asked.get(METADATA_VERSION)) {
         (Some(name), _) => {

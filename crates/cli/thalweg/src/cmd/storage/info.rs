@@ -30,7 +30,7 @@ pub(super) fn run(config: Option<&Path>, dir: Option<&Path>, format: Format) -> 
             paths
         }
         (None, Some(dir)) => vec![dir.to_owned()],
-        (None, None) => return Err(Failure::said("which log dirs? give --config or a log dir")),
+        (None, None) => return Err(Failure::said("no log directories specified; pass --config or a log directory")),
     };
     let mut problems = Vec::new();
     let mut dirs = Vec::new();
@@ -48,7 +48,7 @@ pub(super) fn run(config: Option<&Path>, dir: Option<&Path>, format: Format) -> 
     }
     match problems.len() {
         0 => Ok(()),
-        count => Err(Failure::said(format!("{count} problems were found"))),
+        count => Err(Failure::said(format!("found {count} problems"))),
     }
 }
 
@@ -101,7 +101,7 @@ fn disagreements(dirs: &[Dir]) -> Vec<String> {
         let (other, known) = *first.get_or_insert((&dir.path, meta));
         if (&known.cluster_id, known.node_id) != (&meta.cluster_id, meta.node_id) {
             problems.push(format!(
-                "{} belongs to another node or cluster than {}",
+                "{} belongs to a different node or cluster than {}",
                 dir.path.display(),
                 other.display()
             ));
@@ -142,7 +142,7 @@ fn print_text(dirs: &[Dir], problems: &[String]) -> Result<(), Failure> {
         line(format_args!("  {} partitions, {}", grouped(dir.partitions.len() as u64), size(total)))?;
         line(if dir.clean { "  stopped cleanly" } else { "  in use, or not stopped cleanly" })?;
         if dir.marked > 0 {
-            line(format_args!("  {} folders wait to be deleted, moved or looked at", dir.marked))?;
+            line(format_args!("  {} directories awaiting deletion, move or inspection", dir.marked))?;
         }
         let rows: Vec<Vec<String>> =
             dir.partitions.iter().map(|(name, bytes)| vec![format!("  {name}"), size(*bytes)]).collect();

@@ -29,7 +29,7 @@ pub(super) fn batches<E>(
     while position < len {
         let left = len - position;
         if left < BATCH_OVERHEAD as u64 {
-            let reason = format!("{left} bytes are fewer than the header of a batch");
+            let reason = format!("incomplete batch header: only {left} bytes remain");
             return Ok(Ok(Some(Broken { position, reason })));
         }
         batch.resize(BATCH_OVERHEAD, 0);

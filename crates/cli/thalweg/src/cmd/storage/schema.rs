@@ -23,7 +23,7 @@ impl Versions {
 
     /// Reads `3+`, `0-12`, `5` or `-`.
     fn parse(text: &str) -> Versions {
-        let number = |text: &str| text.parse().expect("the schemas are in this repository and have numbers here");
+        let number = |text: &str| text.parse().expect("built-in schemas have numeric versions");
         match (text.strip_suffix('+'), text.split_once('-')) {
             (Some(low), _) => Versions(number(low), i16::MAX),
             (None, Some(("", ""))) => Versions::NONE,
@@ -196,7 +196,7 @@ fn messages(text: &'static str) -> Vec<Message> {
             owners.push(words[1]);
             continue;
         }
-        let structs = &mut messages.last_mut().expect("a field stands below its message").structs;
+        let structs = &mut messages.last_mut().expect("a field follows its message header").structs;
         if words[0] == "struct" {
             structs.entry(words[1]).or_default();
             owners.push(words[1]);
@@ -204,7 +204,7 @@ fn messages(text: &'static str) -> Vec<Message> {
         }
         let field = Field::parse(&words);
         let element = field.kind.trim_start_matches("[]");
-        structs.get_mut(owners[depth - 1]).expect("a field's structure was opened above it").push(field);
+        structs.get_mut(owners[depth - 1]).expect("a field follows its struct header").push(field);
         let is_structure = element.starts_with(|first: char| first.is_ascii_uppercase());
         if is_structure && !structs.contains_key(element) {
             structs.insert(element, Vec::new());
@@ -238,7 +238,7 @@ impl Schemas {
 
     fn named(&self, name: &str, version: i16) -> Decoder<'_> {
         self.decoder(version, |message| message.name == name)
-            .expect("the schemas have every message that is named here")
+            .expect("the built-in schemas have every message named here")
     }
 
     /// A record of `__cluster_metadata` (KIP-631) as `{"type", "version", "data"}`.

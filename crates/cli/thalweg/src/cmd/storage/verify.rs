@@ -91,7 +91,7 @@ fn verify_folder(folder: &Path, found: &mut Found) -> Result<(), Failure> {
             Some("snapshot") => {
                 let bytes = std::fs::read(file).map_err(on(file))?;
                 if ProducerStates::from_snapshot(&bytes).is_none() {
-                    found.faults.push(format!("{}: its checksum or length is wrong", file.display()));
+                    found.faults.push(format!("{}: invalid checksum or length", file.display()));
                 }
             }
             _ => {}
@@ -109,7 +109,7 @@ fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut Found) -> 
     let mut scratch = Vec::new();
     found.segments += 1;
     if !snapshot && previous_end.is_some_and(|end| end > base_offset(path)) {
-        found.faults.push(format!("{}: its first offset was already in the segment before", path.display()));
+        found.faults.push(format!("{}: base offset overlaps the previous segment", path.display()));
     }
     let walked = scan::batches(path, |position, batch| {
         positions.insert((position, batch.header.last_offset().0));
@@ -118,7 +118,7 @@ fn verify_segment(path: &Path, previous_end: Option<i64>, found: &mut Found) -> 
         if batch.header.base_offset.0 < next {
             let offset = batch.header.base_offset;
             found.faults.push(format!(
-                "{} at position {position}: offset {offset} comes after {}",
+                "{} at position {position}: offset {offset} is out of order after {}",
                 path.display(),
                 next - 1
             ));
@@ -171,7 +171,7 @@ fn verify_indexes(log: &Path, positions: &BTreeSet<(u64, i64)>, found: &mut Foun
     let mut cut = |path: &Path, bytes: &[u8], entry_bytes: usize| {
         let left = bytes.len() % entry_bytes;
         if left > 0 {
-            found.faults.push(format!("{}: ends in {left} bytes of an entry of {entry_bytes}", path.display()));
+            found.faults.push(format!("{}: truncated last entry ({left} of {entry_bytes} bytes)", path.display()));
         }
     };
     if let Some((path, bytes)) = read("txnindex")? {

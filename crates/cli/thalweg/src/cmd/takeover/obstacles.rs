@@ -23,11 +23,11 @@ pub(super) fn find(survey: &Survey, wanted: Program, with_pauses: bool) -> Vec<O
     let faults = survey.faults.iter().map(|fault| Obstacle::new(&*fault.about, &*fault.why, &*fault.cure));
     let mut found: Vec<Obstacle> = faults.collect();
     if survey.moves > 0 {
-        let why = format!("{} are being moved, and a restart would delay them", survey.moves);
+        let why = format!("{} are being reassigned, and a restart would delay them", survey.moves);
         found.push(Obstacle::new(
             "partitions",
             why,
-            "wait for them, or give them up: `thalweg cluster moves --cancel`",
+            "wait for the reassignments, or cancel them: `thalweg cluster moves --cancel`",
         ));
     }
     let to_replace = || survey.members.iter().filter(|member| member.program != Some(wanted));
@@ -46,7 +46,7 @@ pub(super) fn find(survey: &Survey, wanted: Program, with_pauses: bool) -> Vec<O
 }
 
 fn of_release(member: &Member) -> Option<Obstacle> {
-    let why = "it runs a release of Apache Kafka before 4.4, which speaks to other nodes in another way";
+    let why = "runs an Apache Kafka release older than 4.4, which uses a different inter-node protocol";
     let cure = "upgrade all nodes to Apache Kafka 4.4 first";
     member.is_older.then(|| Obstacle::new(format!("node {}", member.id), why, cure))
 }
@@ -57,7 +57,7 @@ fn of_file(member: &Member) -> Vec<Obstacle> {
     member.set.iter().for_each(|(name, value)| properties.set(name.as_str(), value.as_str()));
     let refused = NodeConfig::from_properties(&properties).err().filter(|_| !member.set.is_empty());
     let about = format!("server.properties of node {}", member.id);
-    let cure = "change that in the file; `thalweg doctor --config server.properties` on its machine looks at all of it";
+    let cure = "fix the setting; run `thalweg doctor --config server.properties` on that node to check all of it";
     refused.into_iter().flatten().map(|why| Obstacle::new(&*about, why, cure)).collect()
 }
 
@@ -67,7 +67,7 @@ fn of_topic(topic: &Topic, brokers: &[i32]) -> Option<Obstacle> {
     if *replicas < 2 && brokers.len() > 1 {
         let to: Vec<String> = brokers.iter().take(3).map(ToString::to_string).collect();
         let cure = format!("`thalweg cluster move {name} --to {} --execute`", to.join(","));
-        return Some(Obstacle::new(about, "it has one replica, and stands still while that node is replaced", cure));
+        return Some(Obstacle::new(about, "it has one replica and will be offline while that node is replaced", cure));
     }
     if in_sync_min >= replicas {
         let why = format!(
@@ -85,7 +85,7 @@ fn of_topic(topic: &Topic, brokers: &[i32]) -> Option<Obstacle> {
 
 fn of_quorum(survey: &Survey) -> Option<Obstacle> {
     let voters = survey.members.iter().filter(|member| member.votes).count();
-    let why = format!("there are {voters}, and no majority is left while one is replaced: nothing can be changed then");
+    let why = format!("only {voters} in the quorum: replacing one loses the majority and blocks metadata changes");
     let cure = "add a controller (`thalweg cluster add-controller`), or accept that with --with-pauses";
     (voters < 3).then(|| Obstacle::new("controllers", why, cure))
 }

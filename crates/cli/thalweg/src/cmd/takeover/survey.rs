@@ -117,7 +117,7 @@ impl Survey {
 }
 
 fn member(quorum: &QuorumDescription, id: i32, address: String, configs: Result<Vec<ConfigEntry>, Error>) -> Member {
-    let configs = configs.inspect_err(|error| tracing::debug!(%error, node = id, "a node does not answer")).ok();
+    let configs = configs.inspect_err(|error| tracing::debug!(%error, node = id, "node did not respond")).ok();
     let program = configs.as_ref().map(|configs| {
         let is_ours = configs.iter().any(|entry| entry.name == OURS);
         if is_ours { Program::Thalweg } else { Program::Kafka }

@@ -36,7 +36,7 @@ pub(crate) struct Prices {
 
 fn price(text: &str) -> Result<f64, String> {
     let price = text.parse().ok().filter(|price: &f64| price.is_finite() && *price >= 0.0);
-    price.ok_or_else(|| "a price is a number such as 0.023".to_owned())
+    price.ok_or_else(|| "expected a price such as 0.023".to_owned())
 }
 
 impl Prices {
@@ -148,7 +148,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: Prices, format:
     let mut figures = Figures::of(admin, &topics).await?;
     let schemas = schema_registry::load(admin.client()).await.unwrap_or_else(|error| {
         // A user who may not read them may know the topic all the same.
-        tracing::debug!(%error, "schemas are left out");
+        tracing::debug!(%error, "failed to load schemas; omitting them");
         State::default()
     });
     for (number, topic) in topics.iter().enumerate() {
@@ -181,7 +181,7 @@ pub(super) async fn run(admin: &Admin, names: &[String], prices: Prices, format:
                 print(topic, &set, &figures)?;
                 for (cost, place) in [(in_store, "in tiered storage"), (for_disks, "on the disks of all replicas")] {
                     if let Some(cost) = cost {
-                        output::line(format_args!("it costs {cost:.2} a month {place}"))?;
+                        output::line(format_args!("costs {cost:.2} per month {place}"))?;
                     }
                 }
                 for (purpose, version) in schemas_of(&schemas, &topic.name) {
@@ -263,7 +263,8 @@ fn print<'t>(topic: &'t TopicMetadata, configs: &[(String, String)], figures: &F
     for partition in &topic.partitions {
         for node in figures.not_compacted(&topic.name, partition.partition) {
             output::line(format_args!(
-                "partition {} is not compacted on broker {node}: its log is damaged; `thalweg storage verify` tells more there",
+                "partition {} is not compacted on broker {node}: the log is corrupt; run `thalweg storage verify` on \
+                 that broker for details",
                 partition.partition
             ))?;
         }

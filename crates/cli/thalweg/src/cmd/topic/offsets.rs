@@ -27,7 +27,7 @@ pub(super) fn at(text: &str) -> Result<At, String> {
         _ => match position(text)? {
             // Kafka's tool takes plain milliseconds.
             Position::At(Start::Offset(millis)) => Ok(At::Position(Position::At(Start::Timestamp(millis)))),
-            Position::Last(_) => Err(format!("not one of newest-time, {FORMS}")),
+            Position::Last(_) => Err(format!("expected one of: newest-time, {FORMS}")),
             place => Ok(At::Position(place)),
         },
     }

@@ -23,7 +23,8 @@ pub(super) async fn run(
             // An offset that was meant for another partition would empty this one.
             if matches!(before, Position::At(Start::Offset(offset)) if offset > end) {
                 return Err(Failure::said(format!(
-                    "nothing is deleted: {}-{partition} ends at {end} already; name the partition with --partition",
+                    "nothing was deleted: the end offset of {}-{partition} is only {end}; select a partition with \
+                     --partition",
                     topic.name
                 )));
             }
@@ -39,7 +40,7 @@ pub(super) async fn run(
                 output::json(&json!({"topic": name, "partition": partition, "start": now, "deleted_offsets": deleted}))?
             }
             Format::Text => output::line(format_args!(
-                "{name}-{partition} begins at {now}, {} offsets are deleted",
+                "{name}-{partition} now starts at offset {now}; deleted {} offsets",
                 grouped(deleted.unsigned_abs())
             ))?,
         }

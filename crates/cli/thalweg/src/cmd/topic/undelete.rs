@@ -77,7 +77,7 @@ pub(super) async fn list(admin: &Admin, names: &[String], format: Format) -> Res
     if topics.is_empty() {
         output::none(
             format,
-            "no deleted topic can be brought back: only what is in tiered storage can, and for a time",
+            "no deleted topics can be restored: only topics in tiered storage can, for a limited time",
         );
         return Ok(());
     }
@@ -150,7 +150,7 @@ async fn make(admin: &Admin, name: &str, id: Option<Uuid>) -> Result<(), Failure
     let origin = Origin { topic_id: topic.id, leader_epoch: topic.next_epoch() };
     let brokers = i16::try_from(admin.client().metadata().brokers.len()).unwrap_or(i16::MAX);
     let Blueprint { replicas, mut configs, .. } = topic.copies.blueprint.clone().unwrap_or_else(|| {
-        tracing::warn!("the configs of {name} are not known: Apache Kafka has copied its records; set them again");
+        tracing::warn!("the configs of {name} are unknown because Apache Kafka uploaded its records; set them again");
         Blueprint { partitions: 0, replicas: -1, configs: BTreeMap::new() }
     });
     configs.insert("remote.storage.enable".to_owned(), "true".to_owned());
@@ -164,7 +164,9 @@ async fn make(admin: &Admin, name: &str, id: Option<Uuid>) -> Result<(), Failure
     };
     match admin.create_topic(&new, false).await {
         Err(error) if error.code() == Some(ErrorCode::InvalidReplicationFactor) && brokers < replicas => {
-            tracing::warn!("{name} had {replicas} replicas and gets {brokers}: the cluster has no more brokers now");
+            tracing::warn!(
+                "reducing the replication factor of {name} from {replicas} to {brokers}: not enough brokers"
+            );
             admin.create_topic(&NewTopic { replication_factor: Some(brokers), ..new }, false).await?
         }
         made => made?,
@@ -178,7 +180,8 @@ async fn wait(admin: &Admin, name: &str) -> Result<(), Failure> {
         let ready = admin.client().offset_range(name, partition.partition, Isolation::ReadUncommitted).await;
         ready.map_err(|error| {
             Failure::said(format!(
-                "the records are still coming back ({error}): the nodes go on, and the same command waits for them again"
+                "the records are still being restored ({error}); the restore continues, and you can rerun this \
+                 command to wait for it"
             ))
         })?;
     }

@@ -11,14 +11,14 @@ pub(super) async fn run(admin: &Admin, names: &[String], format: Format) -> Resu
     let (mut compared, mut different) = (0, 0);
     for topic in &topics {
         if is_compacted(admin, topic).await? {
-            let why = "is compacted, by each broker for itself: its replicas may differ and are not compared";
+            let why = "is skipped: each broker compacts it independently, so its replicas may differ";
             output::none(format, &format!("topic {} {why}", topic.name));
             continue;
         }
         for partition in &topic.partitions {
             if partition.leader < 0 {
                 return Err(Failure::said(format!(
-                    "{}-{} has no leader to compare with: `thalweg cluster health` tells why",
+                    "{}-{} has no leader to compare with; run `thalweg cluster health` for the cause",
                     topic.name, partition.partition
                 )));
             }
@@ -36,7 +36,8 @@ pub(super) async fn run(admin: &Admin, names: &[String], format: Format) -> Resu
         }
         (0, _) => Ok(()),
         _ => Err(Failure::said(format!(
-            "{different} of {compared} replicas differ from their leaders': `thalweg storage verify` on each broker tells which is damaged"
+            "{different} of {compared} replicas differ from their leader; run `thalweg storage verify` on each broker \
+             to find the corrupt ones"
         ))),
     }
 }
@@ -60,7 +61,9 @@ fn tell(topic: &str, partition: i32, node: i32, comparison: Comparison, format: 
     }
     output::line(match comparison {
         Comparison::Same => format!("{topic}-{partition}: broker {node} has what the leader has"),
-        Comparison::Behind(offset) => format!("{topic}-{partition}: broker {node} has the same, up to offset {offset}"),
+        Comparison::Behind(offset) => {
+            format!("{topic}-{partition}: broker {node} matches the leader up to offset {offset}")
+        }
         Comparison::Differs(offset) => format!("{topic}-{partition}: broker {node} differs at offset {offset}"),
     })
 }

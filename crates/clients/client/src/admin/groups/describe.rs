@@ -134,7 +134,7 @@ impl Question<'_> {
 
     /// The only group of an answer.
     fn only<G>(&self, mut groups: Vec<G>) -> Result<G, Error> {
-        groups.pop().ok_or_else(|| Error::Invalid(format!("{}: the answer is empty", self.what)))
+        groups.pop().ok_or_else(|| Error::Invalid(format!("{}: empty response", self.what)))
     }
 
     /// Whether the group is one of the API that was asked. The group without a name may have offsets, and is a classic

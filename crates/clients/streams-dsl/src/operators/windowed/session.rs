@@ -76,7 +76,7 @@ impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
         let rows = self.parts.rows.fetch(context, key, at - self.windows.gap_ms, i64::MAX);
         let sessions = rows.iter().map(|(row, value)| {
             let (_, end, start) = parts(row);
-            (i64::from_be_bytes(start.try_into().expect("a session's row ends with its start")), end, value)
+            (i64::from_be_bytes(start.try_into().expect("a session row ends with its start time")), end, value)
         });
         let within = sessions.filter(|(start, ..)| *start <= at + self.windows.gap_ms);
         within
@@ -112,7 +112,7 @@ impl<K: Key, V: Value, A: Datum> Sessions<K, V, A> {
             for (row, value) in rows.fetch_all(context, first, closed - 1) {
                 let (key, end, start) = parts(&row);
                 let start =
-                    Timestamp(i64::from_be_bytes(start.try_into().expect("a session's row ends with its start")));
+                    Timestamp(i64::from_be_bytes(start.try_into().expect("a session row ends with its start time")));
                 let new = A::decode(&value).map_err(unreadable)?;
                 let key =
                     Windowed { key: self.parts.keys.decode(key).map_err(unreadable)?, start, end: Timestamp(end) };

@@ -19,8 +19,9 @@ pub(super) async fn run(
 ) {
     while let Some(Command { frame, correlation_id, notify }) = commands.recv().await {
         let mut reader = Reader::new(&frame[SIZE_BYTES..]);
-        let header = frame::decode_request_header(&mut reader).expect("a channel writes whole headers");
-        let key = ApiKey::from_code(header.key).expect("a channel sends what it knows");
+        let header =
+            frame::decode_request_header(&mut reader).expect("a channel always writes complete request headers");
+        let key = ApiKey::from_code(header.key).expect("a channel only sends known API keys");
         let body = frame[frame.len() - reader.remaining()..].to_vec();
         let version = header.version;
         let state = Arc::clone(&state);
@@ -28,7 +29,7 @@ pub(super) async fn run(
             (Ok(body), Notify::Answered(reply)) => {
                 let mut writer = Writer::default();
                 let written = frame::encode_response(correlation_id, key, version, &Encoded(&body), &mut writer);
-                written.expect("a response that came fits into a frame");
+                written.expect("a received response fits in a frame");
                 // Its reader may have given up.
                 let _ = reply.send(writer.buf);
             }

@@ -142,7 +142,7 @@ impl Task {
             };
             if self.closing && self.in_flight.is_empty() && self.out.is_empty() && !self.transport.holds_back() {
                 self.transport.say_goodbye(cx);
-                return Poll::Ready("it was closed".to_owned());
+                return Poll::Ready("it was closed by the client".to_owned());
             }
             if !(taken || sent || received) {
                 if self.closing || !self.is_unused(cx) {
@@ -244,8 +244,10 @@ impl Task {
             match self.in_flight.pop_front() {
                 // The receiver is gone when the caller was cancelled.
                 Some((expected, reply)) if Some(expected) == id => drop(reply.send(bytes)),
-                Some((expected, _)) => return Err(format!("response {id:?} came where {expected} was due").into()),
-                None => return Err("a response came that nothing asked for".into()),
+                Some((expected, _)) => {
+                    return Err(format!("received correlation ID {id:?} where {expected} was expected").into());
+                }
+                None => return Err("received a response with no request in flight".into()),
             }
         }
         self.input.rest();

@@ -56,7 +56,7 @@ fn decode(body: &[u8], version: i16) -> Result<ApiVersionsResponse<'_>, ChannelE
 fn served(channel: &Channel, response: &ApiVersionsResponse<'_>) -> Result<Served, ChannelError> {
     if response.error_code != ErrorCode::None.code() {
         let name = ErrorCode::from_code(response.error_code).map_or("an unknown error", ErrorCode::name);
-        let reason = Arc::from(format!("it answered ApiVersions with {name}"));
+        let reason = Arc::from(format!("ApiVersions failed with {name}"));
         return Err(ChannelError::Closed { address: channel.address(), reason });
     }
     let range = |served: &protocol::messages::api_versions_response::ApiVersion| {

@@ -72,7 +72,8 @@ impl KernelTls {
     /// When the connection must end, because its key has encrypted enough.
     pub(crate) fn count(&mut self, sent: usize) -> Result<(), String> {
         let left = self.key_bytes_left.checked_sub(sent as u64 + SEND_OVERHEAD);
-        self.key_bytes_left = left.ok_or("its TLS key has encrypted 256 GiB, and the kernel takes no new one")?;
+        self.key_bytes_left =
+            left.ok_or("the TLS key reached its 256 GiB limit, and the kernel does not support key updates")?;
         Ok(())
     }
 

@@ -135,7 +135,11 @@ impl TlsSettings {
             provider.cipher_suites.sort_by_key(place);
             if provider.cipher_suites.is_empty() {
                 let known: Vec<String> = crypto().cipher_suites.iter().map(name).collect();
-                return Err(format!("ssl.cipher.suites names none that there is: {}", known.join(", ")).into());
+                return Err(format!(
+                    "ssl.cipher.suites contains no supported cipher suite; supported: {}",
+                    known.join(", ")
+                )
+                .into());
             }
         }
         Ok(Arc::new(provider))
@@ -144,9 +148,9 @@ impl TlsSettings {
     fn key(&self) -> Result<Option<(Vec<CertificateDer<'static>>, PrivateKeyDer<'static>)>, ConfigError> {
         let Some(store) = &self.keys else { return Ok(None) };
         let KeyEntry { key, chain } =
-            store.load()?.keys.into_iter().next().ok_or_else(|| store.wrong("it has no key"))?;
+            store.load()?.keys.into_iter().next().ok_or_else(|| store.wrong("it contains no private key"))?;
         if chain.is_empty() {
-            return Err(store.wrong("its key has no certificate").into());
+            return Err(store.wrong("its private key has no certificate").into());
         }
         let key = PrivateKeyDer::try_from(key).map_err(|why| store.wrong(why))?;
         Ok(Some((chain.into_iter().map(CertificateDer::from).collect(), key)))
@@ -164,10 +168,10 @@ impl TlsSettings {
         for certificate in &trusted {
             let name = || auth::subject(certificate).unwrap_or_default();
             let added = roots.add(certificate.clone());
-            added.map_err(|error| store.wrong(&format!("its certificate `{}`: {error}", name())))?;
+            added.map_err(|error| store.wrong(&format!("invalid certificate `{}`: {error}", name())))?;
         }
         if trusted.is_empty() {
-            return Err(store.wrong("it has no certificate").into());
+            return Err(store.wrong("it contains no certificate").into());
         }
         Ok(Some((roots, trusted)))
     }
@@ -231,7 +235,10 @@ fn versions(names: &[String]) -> Result<Vec<&'static SupportedProtocolVersion>, 
     let known = |name: &str| match name {
         "TLSv1.2" => Ok(&TLS12),
         "TLSv1.3" => Ok(&TLS13),
-        _ => Err(format!("ssl.enabled.protocols names {name}: there are TLSv1.2 and TLSv1.3, older ones are broken")),
+        _ => Err(format!(
+            "unsupported protocol {name} in ssl.enabled.protocols: use TLSv1.2 or TLSv1.3 (older versions are \
+             insecure)"
+        )),
     };
     if names.is_empty() { Ok(vec![&TLS13, &TLS12]) } else { names.iter().map(|name| Ok(known(name)?)).collect() }
 }
@@ -267,7 +274,7 @@ fn with_curves(settings: &TlsSettings, curves: &[&'static dyn SupportedKxGroup])
         ClientAuth::None => builder.with_no_client_auth(),
         asked => {
             let (roots, trusted) = settings.roots()?.ok_or(
-                "ssl.client.auth asks clients for certificates: name those that are trusted with ssl.truststore.location",
+                "ssl.client.auth requires a truststore to verify client certificates: set ssl.truststore.location",
             )?;
             let verifier = WebPkiClientVerifier::builder_with_provider(Arc::new(roots), provider);
             let verifier = if asked == ClientAuth::Requested { verifier.allow_unauthenticated() } else { verifier };
@@ -276,7 +283,8 @@ fn with_curves(settings: &TlsSettings, curves: &[&'static dyn SupportedKxGroup])
         }
     };
     let (chain, key) = settings.key()?.ok_or(
-        "TLS needs a certificate with its key: name them with ssl.keystore.location (`thalweg security init` makes them)",
+        "TLS requires a certificate and its private key: set ssl.keystore.location (`thalweg security init` generates \
+         them)",
     )?;
     let mut config = builder.with_single_cert(chain, key).map_err(|error| unusable(&error))?;
     // The order of `ssl.cipher.suites` counts, as with Java's servers.
@@ -311,7 +319,8 @@ pub(super) fn client(settings: &TlsSettings) -> Result<ClientConfig, ConfigError
 fn unusable(error: &rustls::Error) -> String {
     // Many guides for Kafka make such certificates.
     if format!("{error:?}").contains("UnsupportedCertVersion") {
-        return "ssl.keystore.location: its certificate is of version 1, as `openssl x509 -req` makes it without -extfile: sign it again with a subjectAltName".into();
+        return "ssl.keystore.location: X.509 version 1 certificates (created by `openssl x509 -req` without -extfile) \
+             are not supported: sign it again with a subjectAltName".into();
     }
     format!("ssl.keystore.location: {error}")
 }
@@ -319,7 +328,7 @@ fn unusable(error: &rustls::Error) -> String {
 fn system_roots() -> Result<RootCertStore, ConfigError> {
     let path = SYSTEM_ROOTS.iter().map(Path::new).find(|path| path.exists());
     let path =
-        path.ok_or("this machine has no list of certificates: name those that you trust with ssl.truststore.location")?;
+        path.ok_or("no system CA certificates found: set ssl.truststore.location to the certificates you trust")?;
     let bytes = std::fs::read(path).map_err(|error| format!("{} cannot be read: {error}", path.display()))?;
     let store = KeyStore::read(&bytes, StoreKind::Pem, None, None);
     let store = store.map_err(|why| format!("{} cannot be read: {why}", path.display()))?;

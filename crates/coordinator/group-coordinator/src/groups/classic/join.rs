@@ -117,7 +117,7 @@ fn join_group(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>) {
         let was_member = group.take_out(join.member_id).is_some();
         join.refuse(step, ErrorCode::GroupMaxSizeReached, "");
         if was_member {
-            step.journal(format!("{} was refused: the group is full", join.member_id));
+            step.journal(format!("{} was rejected: the group is full", join.member_id));
         }
         return;
     }
@@ -166,7 +166,7 @@ fn new_member_id(rng: &mut SeededRng, prefix: &str) -> String {
         if matches!(at, 4 | 6 | 8 | 10) {
             id.push('-');
         }
-        write!(id, "{byte:02x}").expect("a String takes every write");
+        write!(id, "{byte:02x}").expect("writing to a String cannot fail");
     }
     id
 }
@@ -187,9 +187,9 @@ fn join_known(group: &mut ClassicGroup, step: &mut Step<'_>, join: Join<'_>) {
     let has_same = group.members.get(id).is_some_and(|member| member.has_protocols(&join.protocols));
     let why = match group.state {
         State::PreparingRebalance => "is joining".to_owned(),
-        State::CompletingRebalance if !has_same => "changed what it supports".to_owned(),
-        State::Stable if group.is_leader(id) => "leads the group and joins again".to_owned(),
-        State::Stable if !has_same => "changed what it supports".to_owned(),
+        State::CompletingRebalance if !has_same => "changed its supported protocols".to_owned(),
+        State::Stable if group.is_leader(id) => "is the group leader and joined again".to_owned(),
+        State::Stable if !has_same => "changed its supported protocols".to_owned(),
         State::CompletingRebalance | State::Stable => {
             // It has missed the answer to its join, or joins without a change: what it would have been told.
             let members = if group.state == State::CompletingRebalance && group.is_leader(id) {

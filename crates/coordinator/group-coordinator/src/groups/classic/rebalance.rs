@@ -91,7 +91,7 @@ pub(super) fn complete_join(group: &mut ClassicGroup, step: &mut Step<'_>) {
         .collect();
     for id in late {
         group.take_out(&id);
-        step.journal(format!("{id} is out: it did not join in time"));
+        step.journal(format!("{id} was removed: it did not join in time"));
     }
     if !group.members.is_empty() && !elect_leader(group, step) {
         // Only static members that have not come back: they are waited for until their sessions end.
@@ -124,7 +124,7 @@ fn elect_leader(group: &mut ClassicGroup, step: &mut Step<'_>) -> bool {
     }
     let joined = group.members.iter().find(|(_, member)| member.awaiting_join.is_some()).map(|(id, _)| id.clone());
     let Some(joined) = joined else { return false };
-    step.journal(format!("{joined} leads: the former leader did not join"));
+    step.journal(format!("{joined} is the new leader: the previous leader did not join"));
     group.leader = Some(joined);
     true
 }

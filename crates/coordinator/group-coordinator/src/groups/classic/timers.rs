@@ -64,7 +64,7 @@ fn expire_syncs(group: &mut ClassicGroup, step: &mut Step<'_>) {
     prepare_rebalance(
         group,
         step,
-        format!("out, they joined and did not ask for an assignment: {}", silent.join(", ")),
+        format!("removed members that joined but did not request an assignment: {}", silent.join(", ")),
     );
 }
 
@@ -91,7 +91,7 @@ fn expire_sessions(group: &mut ClassicGroup, step: &mut Step<'_>, now: Monotonic
         remove_member(group, step, id);
     }
     if !gone.is_empty() {
-        after_removal(group, step, format!("out, their sessions timed out: {}", gone.join(", ")));
+        after_removal(group, step, format!("removed members whose sessions timed out: {}", gone.join(", ")));
     }
 }
 

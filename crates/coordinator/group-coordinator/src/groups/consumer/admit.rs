@@ -40,7 +40,7 @@ pub(super) fn check(
         return invalid("RackId can't be empty.");
     }
     if !membership::names_fit(request.subscribed_topic_names.as_ref()) {
-        return invalid("SubscribedTopicNames are too many for a record; SubscribedTopicRegex can stand for them.");
+        return invalid("SubscribedTopicNames is too large to fit in a record; use SubscribedTopicRegex instead.");
     }
     match epoch {
         0 if request.rebalance_timeout_ms == -1 => {

@@ -155,9 +155,9 @@ pub(crate) fn on_timer(groups: &mut Groups, id: &GroupId, now: Now, effects: &mu
     }
     let (silent, late) = sessions.expired(group, now.mono);
     let names = |ids: &BTreeSet<String>| ids.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-    let why = format!("out, their sessions timed out: {}", names(&silent));
+    let why = format!("removed members whose sessions timed out: {}", names(&silent));
     leave::remove(groups, id, now, &silent, why, effects);
-    let why = format!("out, they did not do in time what the rebalance asked of them: {}", names(&late));
+    let why = format!("removed members that exceeded the rebalance timeout: {}", names(&late));
     leave::remove(groups, id, now, &late, why, effects);
     if let Some((_, sessions, mut step)) = groups.consumer_step(id, now, effects) {
         for session in sessions.members.values_mut() {

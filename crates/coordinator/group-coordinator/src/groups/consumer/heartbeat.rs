@@ -79,7 +79,10 @@ fn beat(
     let admitted = admit::admit(group, id, request, size_max, &member_id)?;
     begin(groups, &groups.id(id), cx.now, before, effects);
     let Some((group, sessions, mut step)) = groups.consumer_step(id, cx.now, effects) else {
-        return Err(Refusal::new(ErrorCode::UnknownServerError, "the group was just made and is not there"));
+        return Err(Refusal::new(
+            ErrorCode::UnknownServerError,
+            "the group was not found immediately after it was created",
+        ));
     };
     carry_out(group, sessions, &mut step, cx, request, &member_id, admitted)
 }
@@ -104,7 +107,9 @@ fn begin(groups: &mut Groups, id: &GroupId, now: Now, before: Before, effects: &
     }
     creation.into_iter().for_each(|record| effects.append_applied(record));
     let Some((group, sessions, mut step)) = groups.consumer_step(id, now, effects) else { return };
-    step.journal("a member joins by the consumer protocol: the classic group becomes a consumer group".to_owned());
+    step.journal(
+        "upgraded the classic group to a consumer group: a member joined with the consumer protocol".to_owned(),
+    );
     for (id, member) in group.members() {
         let session_ms = member.classic.as_ref().map_or(0, |classic| classic.session_timeout_ms);
         sessions.keep_alive(&mut step, id, session_ms);
@@ -273,11 +278,11 @@ fn tell(step: &mut Step<'_>, id: &str, known: Option<&Member>, updated: &Member)
     match known {
         None => step.journal(format!("{id}{instance} joins as a new member")),
         Some(known) if known.topics != updated.topics || known.regex() != updated.regex() => {
-            step.journal(format!("{id}{instance} subscribes to something else"));
+            step.journal(format!("{id}{instance} changed its subscription"));
         }
         Some(known) if known.assignor != updated.assignor => {
             let name = updated.assignor.as_deref().unwrap_or_default();
-            step.journal(format!("{id}{instance} asks for the assignor {name}"));
+            step.journal(format!("{id}{instance} requested assignor {name}"));
         }
         Some(_) => {}
     }

@@ -61,7 +61,7 @@ fn leave_for_a_while(group: &mut ConsumerGroup, step: &mut Step<'_>, id: &str) {
     let away =
         Member { epoch: LEAVE_STATIC, assigned: since_0(&member.assigned), revoking: OwnedPartitions::new(), ..member };
     let instance = away.instance_id.as_deref().unwrap_or_default();
-    step.journal(format!("static member {instance} ({id}) has left for a while; its partitions wait for it"));
+    step.journal(format!("static member {instance} ({id}) left temporarily; its partitions stay assigned to it"));
     let record = records::current(&step.id, id, &away);
     step.record(group, record);
 }
@@ -83,7 +83,7 @@ pub(super) fn remove(
     }
     step.journal(why);
     if convert::is_downgrade(group, convert::Going::Out(gone), &settings) {
-        let why = "only members of the classic protocol stay: the group becomes a classic one".to_owned();
+        let why = "downgraded to a classic group: only classic protocol members remain".to_owned();
         match downgrade(groups, id, now, gone, Some(why), effects) {
             Ok(()) => return,
             // A member's subscription cannot be read: its group goes on as it is, without the members that have gone.

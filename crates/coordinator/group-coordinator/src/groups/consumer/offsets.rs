@@ -43,7 +43,7 @@ impl ConsumerGroup {
             std::cmp::Ordering::Less => Ok(CommitCheck::Held { member, epoch }),
             std::cmp::Ordering::Greater => {
                 let known = member.epoch;
-                Err(stale(member, format!("The commit says epoch {epoch}, the member's is {known}.")))
+                Err(stale(member, format!("The commit's epoch {epoch} is newer than the member epoch {known}.")))
             }
         }
     }
@@ -61,7 +61,7 @@ impl ConsumerGroup {
         if epoch == member.epoch {
             return Ok(());
         }
-        Err(stale(member, format!("The fetch says epoch {epoch}, the member's is {}.", member.epoch)))
+        Err(stale(member, format!("The fetch's epoch {epoch} does not match the member epoch {}.", member.epoch)))
     }
 }
 
@@ -74,10 +74,11 @@ impl CommitCheck<'_> {
         let CommitCheck::Held { member, epoch } = *self else { return Ok(()) };
         match member.epoch_of(topic, partition) {
             Some(since) if epoch >= since => Ok(()),
-            Some(since) => {
-                Err(stale(member, format!("The commit says epoch {epoch}, the partition is its since {since}.")))
-            }
-            None => Err(stale(member, format!("The member has not {topic}-{partition}."))),
+            Some(since) => Err(stale(
+                member,
+                format!("The commit's epoch {epoch} is older than the partition's assignment epoch {since}."),
+            )),
+            None => Err(stale(member, format!("Partition {topic}-{partition} is not assigned to the member."))),
         }
     }
 }

@@ -138,9 +138,9 @@ pub(super) fn resolve_all(group: &mut ConsumerGroup, sessions: &mut Sessions, st
     }
     let hash = step.metadata_hash(group);
     if !others.is_empty() {
-        step.journal(format!("stands for other topics than before: {}", others.join(", ")));
+        step.journal(format!("the topics matching these regular expressions changed: {}", others.join(", ")));
     } else if hash != group.metadata_hash && !regexes.is_empty() {
-        step.journal("the topics that the group reads have changed".to_owned());
+        step.journal("the subscribed topics changed".to_owned());
     } else {
         return;
     }

@@ -100,7 +100,7 @@ impl Step<'_> {
         let hash = self.metadata_hash(group);
         let has_changed = hash != group.metadata_hash;
         if has_changed && !must {
-            self.journal("the topics that the group reads have changed".to_owned());
+            self.journal("the subscribed topics changed".to_owned());
         }
         if has_changed || must {
             self.bump(group, hash);

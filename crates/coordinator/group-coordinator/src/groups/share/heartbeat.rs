@@ -47,7 +47,7 @@ fn check(request: &ShareGroupHeartbeatRequest<'_>) -> Result<(), Refusal> {
         return invalid("RackId can't be empty.");
     }
     if !names_fit(request.subscribed_topic_names.as_ref()) {
-        return invalid("SubscribedTopicNames are too many for a record.");
+        return invalid("SubscribedTopicNames is too large to fit in a record.");
     }
     match request.member_epoch {
         0 if request.subscribed_topic_names.as_ref().is_none_or(Vec::is_empty) => {
@@ -76,7 +76,10 @@ fn beat(
         found => return Err(not_found(found, id)),
     }
     let Some((group, live, mut step)) = groups.share_step(id, cx.now, effects) else {
-        return Err(Refusal::new(ErrorCode::UnknownServerError, "the group was just made and is not there"));
+        return Err(Refusal::new(
+            ErrorCode::UnknownServerError,
+            "the group was not found immediately after it was created",
+        ));
     };
     Ok(carry_out(group, live, &mut step, cx, request))
 }
@@ -182,7 +185,7 @@ fn subscribe(
     let has_other_topics = known.is_none_or(|known| known.topics != said.topics);
     match known {
         None => step.journal(format!("{id} joins as a new member")),
-        Some(_) if has_other_topics => step.journal(format!("{id} subscribes to something else")),
+        Some(_) if has_other_topics => step.journal(format!("{id} changed its subscription")),
         Some(_) => {}
     }
     let record = records::member(&step.id, id, &said);

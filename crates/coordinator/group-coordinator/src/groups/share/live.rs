@@ -55,7 +55,7 @@ pub(crate) fn on_timer(groups: &mut Groups, id: &GroupId, now: Now, effects: &mu
     let silent: BTreeSet<String> = silent.map(|(id, _)| id.clone()).collect();
     leave::remove(group, live, &mut step, &silent, || {
         let names: Vec<&str> = silent.iter().map(String::as_str).collect();
-        format!("out, their sessions timed out: {}", names.join(", "))
+        format!("removed members whose sessions timed out: {}", names.join(", "))
     });
     if let Some(at) = live.members.values().min() {
         step.wake(*at);

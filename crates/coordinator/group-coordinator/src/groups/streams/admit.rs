@@ -198,7 +198,7 @@ fn taken_over(
             if said.encoded_len(0).is_ok_and(|bytes| bytes <= RECORD_BYTES_MAX) {
                 return Ok(Some(said));
             }
-            let why = format!("the topology takes more than the {RECORD_BYTES_MAX} bytes of a record");
+            let why = format!("the topology exceeds the record size limit of {RECORD_BYTES_MAX} bytes");
             Err(Refusal::new(ErrorCode::StreamsInvalidTopology, why))
         }
     }

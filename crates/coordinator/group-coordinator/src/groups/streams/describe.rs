@@ -95,14 +95,15 @@ impl Groups {
         }
         let (known, said) = (group.topology.as_ref().map_or(0, |topology| topology.epoch), request.topology_epoch);
         if known != said {
-            let why = format!("the group's topology epoch is {known}, the description is of {said}");
+            let why =
+                format!("the description's topology epoch {said} does not match the group's topology epoch {known}");
             return Err(Refusal::new(ErrorCode::StreamsInvalidTopologyEpoch, why));
         }
         if request.topology_description.encoded_len(0).is_ok_and(|bytes| bytes <= DESCRIPTION_BYTES_MAX) {
             live.description = Some((said, Arc::new(request.topology_description.clone().into_owned())));
             return Ok(());
         }
-        let why = format!("the description takes more than {DESCRIPTION_BYTES_MAX} bytes; the group runs without it");
+        let why = format!("the description exceeds {DESCRIPTION_BYTES_MAX} bytes; the group continues without it");
         Err(Refusal::new(ErrorCode::StreamsTopologyDescriptionUpdateFailed, why))
     }
 }

@@ -59,7 +59,10 @@ fn beat(
         effects.append_applied(ClassicGroup::tombstone(&group_id));
     }
     let Some((group, live, mut step)) = groups.streams_step(id, cx.now, effects) else {
-        return Err(Refusal::new(ErrorCode::UnknownServerError, "the group was just made and is not there"));
+        return Err(Refusal::new(
+            ErrorCode::UnknownServerError,
+            "the group was not found immediately after it was created",
+        ));
     };
     carry_out(group, live, &mut step, cx, request, admitted)
 }
@@ -212,7 +215,7 @@ fn describe(
     });
     match known {
         None => step.journal(format!("{id}{instance} joins as a new member of process {}", said.process_id)),
-        Some(_) if must_assign => step.journal(format!("{id}{instance} describes itself anew")),
+        Some(_) if must_assign => step.journal(format!("{id}{instance} updated its member metadata")),
         Some(_) => {}
     }
     let record = records::member(&step.id, id, said);
@@ -253,7 +256,7 @@ fn begin_epoch(group: &mut StreamsGroup, live: &Live, step: &mut Step<'_>, must:
     };
     if must || head != group.head {
         if !must {
-            step.journal("the topics that the application needs, or the group's settings, have changed".to_owned());
+            step.journal("the application's required topics or the group's configuration changed".to_owned());
         }
         step.bump(group, head);
     }

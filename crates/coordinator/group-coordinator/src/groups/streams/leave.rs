@@ -57,7 +57,7 @@ fn leave_for_a_while(group: &mut StreamsGroup, step: &mut Step<'_>, id: &str) {
     let since = member.assigned.active.iter().map(|task| (task.clone(), 0)).collect();
     let away = Member { epoch: LEAVE_STATIC, revoking: Tasks::default(), since, ..member };
     let instance = away.said.instance_id.as_deref().unwrap_or_default();
-    step.journal(format!("static member {instance} ({id}) has left for a while; its tasks wait for it"));
+    step.journal(format!("static member {instance} ({id}) left temporarily; its tasks stay assigned to it"));
     let record = records::current(&step.id, id, &away);
     step.record(group, record);
 }

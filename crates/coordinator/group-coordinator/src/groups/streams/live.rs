@@ -127,9 +127,11 @@ pub(crate) fn on_timer(groups: &mut Groups, id: &GroupId, now: Now, effects: &mu
     let Some((group, live, mut step)) = groups.streams_step(id, now, effects) else { return };
     let (silent, late) = live.expired(group, now.mono);
     let names = |ids: &BTreeSet<String>| ids.iter().map(String::as_str).collect::<Vec<_>>().join(", ");
-    leave::remove(group, live, &mut step, &silent, || format!("out, their sessions timed out: {}", names(&silent)));
+    leave::remove(group, live, &mut step, &silent, || {
+        format!("removed members whose sessions timed out: {}", names(&silent))
+    });
     leave::remove(group, live, &mut step, &late, || {
-        format!("out, they did not give up in time what the rebalance took from them: {}", names(&late))
+        format!("removed members that did not revoke their tasks within the rebalance timeout: {}", names(&late))
     });
     if live.delayed_until.is_some_and(|at| at <= now.mono) {
         live.delayed_until = None;

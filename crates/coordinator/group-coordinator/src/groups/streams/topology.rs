@@ -219,7 +219,7 @@ fn runnable(
     let all: BTreeMap<Arc<str>, Runnable> = topology.subtopologies.iter().map(of).collect();
     let tasks: i64 = all.values().map(|of| i64::from(of.tasks)).sum();
     if tasks > TASKS_MAX {
-        return Err(invalid(format!("the topology has {tasks} tasks, {TASKS_MAX} are the limit")));
+        return Err(invalid(format!("the topology has {tasks} tasks; the limit is {TASKS_MAX}")));
     }
     Ok(all)
 }
@@ -274,7 +274,8 @@ pub(super) fn check(topology: &StreamsGroupTopologyValue<'_>) -> Result<(), Refu
     let repartitioned: usize = topology.subtopologies.iter().map(|of| of.repartition_source_topics.len()).sum();
     if names() > TOPICS_MAX || repartitioned > REPARTITION_TOPICS_MAX {
         let why = format!(
-            "the topology names {} topics, {repartitioned} of them for repartitioning; {TOPICS_MAX} and {REPARTITION_TOPICS_MAX} are the limits",
+            "the topology names {} topics, including {repartitioned} repartition topics; the limits are {TOPICS_MAX} \
+             and {REPARTITION_TOPICS_MAX}",
             names()
         );
         return Err(invalid(why));

@@ -26,7 +26,7 @@ impl<'a> Check<'a> {
         self.limits(ARRAY_LOWER, ARRAY_UPPER, new.1, old.1, path);
         let is_unique = |object: &Object| object.get("uniqueItems") == Some(&Json::Bool(true));
         if is_unique(new.1) && !is_unique(old.1) {
-            self.add("UNIQUE_ITEMS_ADDED", &inside(path, "uniqueItems"), "wants unique items");
+            self.add("UNIQUE_ITEMS_ADDED", &inside(path, "uniqueItems"), "requires unique items");
         }
         let (readers, writers) = (items(new.1), items(old.1));
         let at = inside(path, "items");
@@ -67,7 +67,11 @@ impl<'a> Check<'a> {
             None | Some(Json::Bool(true)) => {}
             Some(Json::Bool(false)) => {
                 if !matches!(self.writer.shape(item), Shape::Never) {
-                    self.add("ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL", path, "has closed content and lacks the item");
+                    self.add(
+                        "ITEM_REMOVED_FROM_CLOSED_CONTENT_MODEL",
+                        path,
+                        "has a closed content model and lacks the item",
+                    );
                 }
             }
             Some(rest) => self.places(place.inside(rest), item, path),

@@ -29,7 +29,7 @@ impl Check<'_> {
         match (new.get("pattern"), old.get("pattern")) {
             (Some(_), None) => self.add("PATTERN_ADDED", &inside(path, "pattern"), "has a new pattern"),
             (Some(new), Some(old)) if new != old => {
-                self.add("PATTERN_CHANGED", &inside(path, "pattern"), "has another pattern");
+                self.add("PATTERN_CHANGED", &inside(path, "pattern"), "has a different pattern");
             }
             _ => {}
         }
@@ -44,7 +44,7 @@ impl Check<'_> {
             // Nothing is a multiple of 0, which is no limit that JSON Schema has, and some schemas have it.
             (Some(new), Some(old)) if new != old && old % new != 0.0 => {
                 let reason = if new % old == 0.0 { "MULTIPLE_OF_EXPANDED" } else { "MULTIPLE_OF_CHANGED" };
-                self.add(reason, &at, "has another multipleOf");
+                self.add(reason, &at, "has a different multipleOf");
             }
             _ => {}
         }
@@ -59,7 +59,7 @@ impl Check<'_> {
             match (number(new, keyword), number(old, keyword)) {
                 (Some(_), None) => self.add(added, &at, &format!("has a new {keyword}")),
                 (Some(new), Some(old)) if tightened(new, old, is_upper) => {
-                    self.add(tighter, &at, &format!("has a tighter {keyword}"));
+                    self.add(tighter, &at, &format!("has a stricter {keyword}"));
                 }
                 _ => {}
             }

@@ -77,7 +77,7 @@ impl<'a> Check<'a> {
                 self.add(
                     "PROPERTY_REMOVED_FROM_CLOSED_CONTENT_MODEL",
                     path,
-                    "has closed content and lacks the property",
+                    "has a closed content model and lacks the property",
                 );
             }
             Content::Partly(allowed) => {
@@ -113,11 +113,11 @@ impl<'a> Check<'a> {
                     (_, None) => self.add("DEPENDENCY_SCHEMA_ADDED", &at, "has a new dependency"),
                     (Json::Array(new), Some(Json::Array(old))) => {
                         if !new.iter().all(|name| old.contains(name)) {
-                            self.add("DEPENDENCY_ARRAY_EXTENDED", &at, "has a longer dependency");
+                            self.add("DEPENDENCY_ARRAY_EXTENDED", &at, "has an extended dependency array");
                         }
                     }
                     (Json::Array(_), Some(_)) | (_, Some(Json::Array(_))) => {
-                        self.add("DEPENDENCY_ARRAY_CHANGED", &at, "has another dependency");
+                        self.add("DEPENDENCY_ARRAY_CHANGED", &at, "has a different dependency");
                     }
                     (reader, Some(writer)) => self.places(new.0.inside(reader), old.0.inside(writer), &at),
                 }
@@ -138,8 +138,8 @@ impl<'a> Check<'a> {
     ) {
         match (new.unwrap_or(&Json::Bool(true)), old.unwrap_or(&Json::Bool(true))) {
             (Json::Bool(true), _) | (_, Json::Bool(false)) => {}
-            (Json::Bool(false), _) => self.add(removed, path, "has closed content"),
-            (_, Json::Bool(true)) => self.add(narrowed, path, "has narrower content"),
+            (Json::Bool(false), _) => self.add(removed, path, "has a closed content model"),
+            (_, Json::Bool(true)) => self.add(narrowed, path, "has a narrower content model"),
             (_, _) => {
                 if let (Some(new), Some(old)) = (new, old) {
                     self.places(new_at.inside(new), old_at.inside(old), path);

@@ -32,7 +32,7 @@ impl Builder<'_> {
     /// All rows of these tables, each under a key such as `2:"ann"`: the number of its query, and its key there.
     pub(super) fn keyed_union(&mut self, plans: &[Plan]) -> Flow {
         let changes = (1..).zip(plans).map(|(number, plan): (usize, &Plan)| {
-            let Flow::Rows(rows) = self.query(plan) else { unreachable!("the planner lets only tables come here") };
+            let Flow::Rows(rows) = self.query(plan) else { unreachable!("the planner passes only tables here") };
             let (layout, windowing) = (plan.result_key().clone(), plan.windowing());
             let text = move |key: &Key| {
                 let (bare, window) = without_window(key, windowing)?;
@@ -81,7 +81,7 @@ impl Builder<'_> {
 }
 
 fn merged(all: impl Iterator<Item = Events>) -> Events {
-    all.reduce(|all, events| all.merge(&events)).expect("a union has queries")
+    all.reduce(|all, events| all.merge(&events)).expect("a union has at least one query")
 }
 
 /// Events as rows that never change, beside those of other queries. Their keys hold only until the process ends.
@@ -116,7 +116,7 @@ fn counting(step: i64) -> impl Fn(&Key, &Row, Row) -> Row + Send + Sync + 'stati
 }
 
 fn count(state: &Row) -> i64 {
-    state.0[0].as_i64().expect("the state begins with its count")
+    state.0[0].as_i64().expect("the first state column is the count")
 }
 
 /// Forwards the first event of each key. An aggregate would not do: its cache may skip the first result.

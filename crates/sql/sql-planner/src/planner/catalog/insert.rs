@@ -16,7 +16,7 @@ impl Catalog {
     pub(super) fn writable(&self, name: &Name) -> Result<Arc<Source>> {
         let source = self.known(name)?;
         if source.is_read_only {
-            return refuse(name.at, format!("{} is a SOURCE, which others write", name.text));
+            return refuse(name.at, format!("cannot write to {}: a SOURCE is read-only", name.text));
         }
         source.key.check_written(name.at)?;
         source.value.check_written(name.at)?;
@@ -30,11 +30,11 @@ impl Catalog {
             into.columns.iter().map(|column| Name { text: column.name.clone(), at: name.at }).collect();
         let columns = if columns.is_empty() { &all } else { columns };
         if columns.len() != values.len() {
-            return refuse(name.at, format!("there are {} columns and {} values", columns.len(), values.len()));
+            return refuse(name.at, format!("INSERT has {} columns but {} values", columns.len(), values.len()));
         }
         if let Some(column) = into.columns.iter().find(|column| matches!(column.role, Role::Headers | Role::Header(_)))
         {
-            return refuse(name.at, format!("{} is a column of headers, which INSERT does not write", column.name));
+            return refuse(name.at, format!("{} is a header column, which INSERT cannot write", column.name));
         }
         let (mut row, mut timestamp) = (vec![Value::Null; into.columns.len()], None);
         for (column, value) in columns.iter().zip(values) {
@@ -47,7 +47,7 @@ impl Catalog {
         }
         let (keys, values) = row.split_at(into.keys());
         if into.is_table && keys.iter().any(Value::is_null) {
-            return refuse(name.at, format!("a row of {} needs its key", name.text));
+            return refuse(name.at, format!("cannot insert into table {}: the key is missing or NULL", name.text));
         }
         // A source lives as long as the node, and its subjects may have got new schemas since its last record.
         let write = |layout: &Layout, values| layout.with_columns(layout.columns.clone()).write(values);
@@ -69,7 +69,7 @@ impl Catalog {
                 let cast = fits.then(|| crate::cast::cast(&made, &found.of, to)).flatten();
                 match cast {
                     Some(cast) => cast,
-                    None => return refuse(written.at, format!("this has no place in {to}")),
+                    None => return refuse(written.at, format!("this value cannot be converted to {to}")),
                 }
             }
             _ => compiler.of_type(written, to)?.constant(written.at)?,

@@ -50,7 +50,7 @@ impl Catalog {
             }
             other => refuse(
                 what.at,
-                format!("SHOW {other} is nothing; write STREAMS, TABLES, QUERIES, TOPICS, FUNCTIONS or TYPES"),
+                format!("SHOW {other} is not supported; use STREAMS, TABLES, QUERIES, TOPICS, FUNCTIONS or TYPES"),
             ),
         }
     }
@@ -85,7 +85,7 @@ impl Catalog {
         let topology = match explained? {
             Outcome::Persistent(query) => query.topology("explained"),
             Outcome::Answer(answer) => answer.topology(),
-            _ => return refuse(0, "only a query has steps; write EXPLAIN SELECT .."),
+            _ => return refuse(0, "only a query can be explained; use EXPLAIN SELECT .."),
         };
         match topology {
             Ok(topology) => Ok(Outcome::Done(topology.to_string())),

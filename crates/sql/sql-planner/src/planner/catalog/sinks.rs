@@ -18,12 +18,15 @@ impl Catalog {
     /// A plan whose results go on for ever.
     fn endless(&self, select: &Select) -> Result<Plan> {
         if select.limit.is_some() || !select.order_by.is_empty() {
-            return refuse(select.at, "a topic is written without an end; ORDER BY and LIMIT are for answers");
+            return refuse(
+                select.at,
+                "ORDER BY and LIMIT are not allowed in a persistent query, whose output is unbounded",
+            );
         }
         let plan = self.plan(select, true)?;
         if plan.relation.unites_events_and_rows() {
             let fix = "unite only streams or only tables; GROUP BY makes a table of a stream";
-            return refuse(select.at, format!("a topic cannot hold both events and rows that change; {fix}"));
+            return refuse(select.at, format!("a topic cannot hold both stream events and table rows; {fix}"));
         }
         Ok(plan)
     }
@@ -34,10 +37,10 @@ impl Catalog {
         match (create.is_table, plan.is_table()) {
             (true, false) => {
                 let hint = "write CREATE STREAM, or GROUP BY to make a table of them";
-                return refuse(name.at, format!("this query gives events, not rows that change; {hint}"));
+                return refuse(name.at, format!("this query produces a stream of events, not table rows; {hint}"));
             }
             (false, true) => {
-                return refuse(name.at, "this query gives rows that change, not events; write CREATE TABLE");
+                return refuse(name.at, "this query produces a table, not a stream; use CREATE TABLE");
             }
             _ => {}
         }
@@ -45,7 +48,7 @@ impl Catalog {
         if is_one_table && plan.relation.window.is_some() && plan.group.is_none() {
             return refuse(
                 name.at,
-                "a table of windows alone can only be read; write CREATE STREAM for its topic to go on with it",
+                "a table with windows can only be read; to process it further, use CREATE STREAM on its topic",
             );
         }
         if self.keeps_old(create)? {
@@ -80,7 +83,7 @@ impl Catalog {
         if values.is_empty() {
             return refuse(
                 select.at,
-                "a topic's records need a value; select another column, or AS_VALUE(..) of the key",
+                "the result has no value columns; select a non-key column, or AS_VALUE(..) of the key",
             );
         }
         let keys = shown.iter().map(|at| &plan.columns[*at]).map(column(Role::Key));
@@ -89,8 +92,8 @@ impl Catalog {
         let key_format = match options.format(true)? {
             Some(Format::None) if shown.is_empty() => Format::None,
             Some(format) if shown.is_empty() && options.text("KEY_FORMAT").is_some() => {
-                let hint = "the results have no key; leave out KEY_FORMAT";
-                return refuse(options.place("KEY_FORMAT"), format!("{} is for a key, and {hint}", format.name()));
+                let hint = "the result has no key; remove KEY_FORMAT";
+                return refuse(options.place("KEY_FORMAT"), format!("key format {} is set, but {hint}", format.name()));
             }
             Some(format) => format.served(options.at, defaults.registry.is_some())?,
             None => options.delimited(key_format(first.key.format, defaults.key), "KEY_DELIMITER")?,
@@ -132,15 +135,15 @@ impl Catalog {
         if into.is_table {
             return refuse(
                 name.at,
-                format!("{} is a table, which one query writes; INSERT INTO is for streams", name.text),
+                format!("{} is a table, which only one query can write; INSERT INTO requires a stream", name.text),
             );
         }
         if into.columns.iter().any(|column| matches!(column.role, Role::Headers | Role::Header(_))) {
-            return refuse(name.at, format!("{} has columns of headers, which a query does not write", name.text));
+            return refuse(name.at, format!("{} has header columns, which a query cannot write", name.text));
         }
         let mut plan = self.endless(select)?;
         if plan.is_table() {
-            return refuse(select.at, "this query gives rows that change, and a stream takes events");
+            return refuse(select.at, "this query produces a table, which cannot be inserted into a stream");
         }
         let shown = plan.selected_keys(select.at)?;
         let values: Vec<usize> = (0..plan.columns.len()).filter(|at| !shown.contains(at)).collect();
@@ -157,7 +160,12 @@ impl Catalog {
             let made: Vec<String> = made.map(|(name, of)| format!("{name} {of}")).collect();
             return refuse(
                 select.at,
-                format!("{} has {}, and this gives {}", name.text, into.schema(), made.join(", ")),
+                format!(
+                    "schema mismatch: {} has {}, but the query produces {}",
+                    name.text,
+                    into.schema(),
+                    made.join(", ")
+                ),
             );
         }
         let writer = writer(&mut plan, &into, &shown, &values);

@@ -68,13 +68,15 @@ impl Grouping<'_> {
         name: &str,
         arguments: &[Expression],
     ) -> Result<Expr> {
-        let Some(aggregate) = aggregates::find(name) else { return refuse(written.at, "this is no aggregate") };
+        let Some(aggregate) = aggregates::find(name) else {
+            return refuse(written.at, "this is not an aggregate function");
+        };
         if self.is_table && !aggregate.undoes {
-            let hint = "it cannot take back a row that changes";
-            return refuse(written.at, format!("{name} is for streams, and this is a table: {hint}"));
+            let hint = "the aggregate cannot retract an updated row";
+            return refuse(written.at, format!("{name} requires a stream, not a table: {hint}"));
         }
         if arguments.iter().any(has_aggregate) {
-            return refuse(written.at, format!("{name} takes the values of rows, not those of groups"));
+            return refuse(written.at, format!("the arguments of {name} cannot contain an aggregate"));
         }
         let arguments = arguments.iter().map(|argument| compiler.compile(argument)).collect::<Result<Vec<_>>>()?;
         let call = Call::new(written.at, aggregate, arguments, |name| self.sources.limit(name))?;
@@ -116,7 +118,7 @@ impl Calls for Grouping<'_> {
             if crate::functions::find(name).is_some_and(|function| function.makes_rows) {
                 return refuse(
                     written.at,
-                    format!("{name} makes rows, and these are groups; write another query for it"),
+                    format!("table function {name} cannot be applied to groups; use a separate query"),
                 );
             }
         }
@@ -162,11 +164,11 @@ fn grouped_by(
     for one in select.group_by.iter().chain(all) {
         let one = selected(items, one, keeps)?;
         if has_aggregate(one) {
-            return refuse(one.at, "rows are grouped before they are counted; an aggregate cannot stand here");
+            return refuse(one.at, "aggregate functions are not allowed in GROUP BY");
         }
         let found = Compiler::new(&relation.columns, sources.types(), sources.clock()).compile(one)?;
         if by.contains(&found) {
-            return refuse(one.at, "this is there twice");
+            return refuse(one.at, "duplicate grouping expression");
         }
         by.push(found);
     }
@@ -212,11 +214,11 @@ pub(super) fn grouped(
     keeps: bool,
 ) -> Result<Plan> {
     if let Some(one) = select.partition_by.first() {
-        return refuse(one.at, "the groups are the key; leave out PARTITION BY");
+        return refuse(one.at, "PARTITION BY is not allowed here: the grouping columns are the key; remove it");
     }
     let by = grouped_by(sources, select, &relation, &items, keeps)?;
     if by.is_empty() && keeps {
-        return refuse(select.at, "say which rows belong together: .. GROUP BY customer");
+        return refuse(select.at, "this aggregation requires GROUP BY, for example: .. GROUP BY customer");
     }
     let is_final = select.emit == Some(Emit::Final);
     if is_final && select.window.is_none() {
@@ -245,7 +247,10 @@ pub(super) fn grouped(
     };
     let calls = std::mem::take(&mut grouping.calls);
     if calls.is_empty() && keeps {
-        return refuse(select.at, "groups want an aggregate such as COUNT(*); to change the key write PARTITION BY");
+        return refuse(
+            select.at,
+            "GROUP BY requires an aggregate such as COUNT(*); to change the key, use PARTITION BY",
+        );
     }
     let keeps_nulls = select.distinct && select.group_by.is_empty();
     let is_keyed = !keeps_nulls && is_keyed_by(&relation, &by);

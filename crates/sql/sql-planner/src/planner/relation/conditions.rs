@@ -68,7 +68,7 @@ impl<'a> Conditions<'a> {
             (1, 0) => (b, a),
             (side, _) => {
                 let name = if side == 0 { &self.right[0].table } else { &self.left[0].table };
-                return refuse(on.at, format!("both sides of = are about the same source; one has to be about {name}"));
+                return refuse(on.at, format!("both sides of = refer to the same source; one must refer to {name}"));
             }
         };
         let (left, right) = (self.compiler(self.left).compile(a)?, self.compiler(self.right).compile(b)?);
@@ -93,7 +93,7 @@ impl<'a> Conditions<'a> {
             (true, false) => Ok(0),
             (false, true) => Ok(1),
             (false, false) => refuse(written.at, "this is the same for all rows; a column has to stand here"),
-            _ => refuse(written.at, "each side of = is about one source here; columns of two stand in this one"),
+            _ => refuse(written.at, "each side of = must refer to one source, but this side uses columns of two"),
         }
     }
 

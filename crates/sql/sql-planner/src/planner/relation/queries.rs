@@ -86,13 +86,13 @@ impl Relation {
 /// Refuses what is only for the last result.
 fn check(select: &Select) -> Result<()> {
     if let Some((by, _)) = select.order_by.first() {
-        return refuse(by.at, "only the last result has an order; write ORDER BY at the end");
+        return refuse(by.at, "ORDER BY applies only to the final result; move it to the end");
     }
     if select.limit.is_some() || !select.partition_by.is_empty() {
-        return refuse(select.at, "LIMIT and PARTITION BY are for the last result; write them at the end");
+        return refuse(select.at, "LIMIT and PARTITION BY apply only to the final result; move them to the end");
     }
     if select.emit.is_some() {
-        return refuse(select.at, "EMIT is about the last result; write it at the end");
+        return refuse(select.at, "EMIT applies only to the final result; move it to the end");
     }
     Ok(())
 }
@@ -100,12 +100,18 @@ fn check(select: &Select) -> Result<()> {
 /// The columns of a query with the types of another one, whose rows stand beside its own.
 fn alike(at: usize, first: &[Selected], other: &[Selected]) -> Result<Vec<Selected>> {
     if first.len() != other.len() {
-        return refuse(at, format!("this has {} columns, and the query before {}", other.len(), first.len()));
+        return refuse(
+            at,
+            format!("this query has {} columns, but the preceding query has {}", other.len(), first.len()),
+        );
     }
     let to = |(first, other): (&Selected, &Selected)| {
         let of = &first.value.of;
         if !is_implicit(&other.value.of, of) {
-            return refuse(other.at, format!("this is {}, and {of} in the query before; CAST it", other.value.of));
+            return refuse(
+                other.at,
+                format!("this column is {}, but {of} in the preceding query; add a CAST", other.value.of),
+            );
         }
         let value = match other.value.of == *of {
             true => other.value.clone(),

@@ -57,7 +57,7 @@ impl Relation {
                     let fix = "CREATE a stream or table for a part of it";
                     return refuse(
                         found.at,
-                        format!("a running SELECT has {SUBQUERIES_MAX} subqueries at most; {fix}"),
+                        format!("a continuous SELECT can have at most {SUBQUERIES_MAX} subqueries; {fix}"),
                     );
                 }
                 // The column belongs to no source, so it cannot be confused with one of theirs.
@@ -114,7 +114,7 @@ fn inner(sources: &dyn Sources, at: usize, select: &Select) -> Result<Relation> 
     let inner = Relation::of_queries(sources, &from, false)?;
     match inner.columns.len() {
         1 => Ok(inner),
-        count => refuse(at, format!("this query has {count} columns, and stands for one value")),
+        count => refuse(at, format!("the subquery returns {count} columns; expected one")),
     }
 }
 
@@ -143,7 +143,7 @@ fn only(at: usize, inner: &Relation) -> Result<Probe> {
     match plan.only_key() {
         Some(key) => Ok(Probe::Only { key, otherwise: Value::Null }),
         None => {
-            let fix = "select an aggregate without GROUP BY, or name a table's whole key after WHERE";
+            let fix = "select an aggregate without GROUP BY, or specify a table's full key in WHERE";
             refuse(at, format!("this query may give several rows, and one value has to stand here; {fix}"))
         }
     }

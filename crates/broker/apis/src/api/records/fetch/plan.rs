@@ -168,7 +168,7 @@ struct Authorization<'a> {
 
 impl<'a> Authorization<'a> {
     fn new(broker: &'a Broker, caller: &'a Caller, is_replica: bool) -> Self {
-        let denied = |_| Refusal::new(ErrorCode::TopicAuthorizationFailed, "only brokers fetch as replicas");
+        let denied = |_| Refusal::new(ErrorCode::TopicAuthorizationFailed, "only brokers can fetch as replicas");
         let check = || caller.check(Operation::ClusterAction, Resource::CLUSTER).map_err(denied);
         Self { broker, caller, as_replica: is_replica.then(check), last: None }
     }

@@ -52,7 +52,7 @@ pub(super) async fn bring(
             Err(refusal) => Some(Ok(Err(refusal))),
         };
         match read {
-            None => tracing::debug!("tiered storage is slow: its records come with a later fetch"),
+            None => tracing::debug!("tiered storage read is slow; deferring its records to a later fetch"),
             Some(Ok(Ok(TieredRecords { records, aborted }))) => {
                 broker.context.metrics.tiers.read_bytes.add(records.len() as u64);
                 attempt.bytes += records.len();
@@ -61,13 +61,17 @@ pub(super) async fn bring(
                 }
             }
             Some(failed) => {
-                let broken =
-                    |_| Refusal::new(ErrorCode::UnknownServerError, "a read of tiered storage broke an invariant");
+                let broken = |_| {
+                    Refusal::new(
+                        ErrorCode::UnknownServerError,
+                        "internal error: a tiered storage read broke an invariant",
+                    )
+                };
                 let refusal = failed.map_err(broken).and_then(|read| read.map(drop)).err();
                 has_failed = true;
                 broker.context.metrics.tiers.read_failures.add(1);
                 if let (Some(refusal), Ok(partition)) = (refusal, &plan.targets[at].partition) {
-                    tracing::warn!(partition = %partition.tp, offset = %plan.targets[at].offset, %refusal, "a consumer cannot be served");
+                    tracing::warn!(partition = %partition.tp, offset = %plan.targets[at].offset, %refusal, "failed to read from tiered storage for a consumer");
                     attempt.outcomes[at] = Err(refusal);
                 }
             }

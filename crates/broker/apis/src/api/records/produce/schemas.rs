@@ -31,9 +31,9 @@ pub(super) fn check(broker: &Broker, caller: &Caller, request: &ProduceRequest<'
             Some(schemas) => {
                 judged(&batch, schemas.judge(&partition.tp.topic, parts), partition, caller, &mut bytes_left)
             }
-            None => {
-                Some(retriable("the topic's records have to name schemas, and this node knows none yet".to_owned()))
-            }
+            None => Some(retriable(
+                "the topic requires schema validation, but this node has not loaded any schemas yet".to_owned(),
+            )),
         });
         target.schema_error = rejection.map(Box::new);
     }
@@ -52,7 +52,7 @@ pub(super) async fn check_again(
         Ok(()) => check(broker, caller, request, targets),
         Err(error) => {
             for rejection in targets.iter_mut().flatten().filter_map(|target| target.schema_error.as_mut()) {
-                **rejection = retriable(format!("the schemas of its topic cannot be looked up now: {error}"));
+                **rejection = retriable(format!("failed to look up the topic's schemas: {error}"));
             }
         }
     }
@@ -82,7 +82,7 @@ fn judged(
     // Records that cannot be read are refused by the validation of the batch.
     let read = batch.for_each_record(&mut caller.scratch(), record_bytes_max, visit);
     if read.is_ok() && *bytes_left == 0 {
-        let message = "the records of one request are too many to look at their schemas: send less at once".to_owned();
+        let message = "the request has too much record data for schema validation; send smaller requests".to_owned();
         return Some(Rejection { code: ErrorCode::MessageTooLarge, message, record_errors: Vec::new() });
     }
     // Damage on the way is told as such: the producer sends the batch again.

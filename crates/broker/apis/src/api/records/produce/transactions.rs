@@ -25,7 +25,7 @@ pub(super) fn authorize(caller: &Caller, request: &ProduceRequest<'_>) -> Result
         return Ok(());
     }
     let Some(id) = &request.transactional_id else {
-        let message = "a transactional batch came without its producer's transactional id";
+        let message = "the request contains a transactional batch but no transactional ID";
         return Err(Refusal::new(ErrorCode::TransactionalIdAuthorizationFailed, message));
     };
     caller.check(Operation::Write, Resource::transactional_id(id))

@@ -43,7 +43,7 @@ impl Source {
     pub(super) fn read_at(&self, at: usize, buffer: &mut [u8]) -> Result<usize, Refusal> {
         match self {
             Source::Here(slice) => slice.file.read_at(buffer, slice.position + at as u64).map_err(|error| {
-                Refusal::new(ErrorCode::KafkaStorageError, format!("a segment cannot be read: {error}"))
+                Refusal::new(ErrorCode::KafkaStorageError, format!("log segment cannot be read: {error}"))
             }),
             Source::Brought { records, from, .. } => Ok(records.read_at(from + at, buffer)),
         }
@@ -282,7 +282,7 @@ fn look(source: &Source, to: i64, aborted: &[TxnEntry]) -> Result<Vec<Found>, Re
 /// The records of these batches with their keys. Those of aborted transactions are left out.
 fn keyed(source: &Source, found: &[Found]) -> Result<Vec<Keyed>, Refusal> {
     let damaged = |error: &dyn std::fmt::Display| {
-        Refusal::new(ErrorCode::KafkaStorageError, format!("a batch cannot be read for its keys: {error}"))
+        Refusal::new(ErrorCode::KafkaStorageError, format!("failed to read record keys from a batch: {error}"))
     };
     let (mut keyed, mut scratch) = (Vec::new(), Vec::new());
     for found in found.iter().filter(|found| !found.batch.is_aborted) {

@@ -25,7 +25,10 @@ pub(super) async fn bring(broker: &Broker, caller: &Caller, plan: &Plan, (place,
         Ok(reading) => match caller.timers().within(wait_max(&broker.manager), reading).await {
             None => Ok(TieredRecords::default()),
             Some(read) => read.unwrap_or_else(|_| {
-                Err(Refusal::new(ErrorCode::UnknownServerError, "a read of tiered storage broke an invariant"))
+                Err(Refusal::new(
+                    ErrorCode::UnknownServerError,
+                    "internal error: a tiered storage read broke an invariant",
+                ))
             }),
         },
         Err(refusal) => Err(refusal),
@@ -34,7 +37,7 @@ pub(super) async fn bring(broker: &Broker, caller: &Caller, plan: &Plan, (place,
         Ok(read) => broker.context.metrics.tiers.read_bytes.add(read.records.len() as u64),
         Err(refusal) => {
             broker.context.metrics.tiers.read_failures.add(1);
-            tracing::warn!(group = %plan.group, offset = from, %refusal, "a share group cannot be served");
+            tracing::warn!(group = %plan.group, offset = from, %refusal, "failed to read from tiered storage for a share group");
         }
     }
     Brought { place, from, read }
@@ -46,7 +49,11 @@ fn begin(
     place: Place,
     from: i64,
 ) -> Result<tokio::task::JoinHandle<Result<TieredRecords, Refusal>>, Refusal> {
-    let target = plan.targets.iter().find(|target| target.place == place).expect("it was just read");
+    let target = plan
+        .targets
+        .iter()
+        .find(|target| target.place == place)
+        .expect("the partition was just read, so it is in the fetch plan");
     let partition = Arc::clone(&target.held.as_ref().map_err(Clone::clone)?.partition);
     let (offset, bytes_max) = (Offset(from), plan.bytes_max.min(BYTES_MAX));
     let isolation = plan.settings.isolation;

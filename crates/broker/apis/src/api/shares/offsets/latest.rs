@@ -54,7 +54,7 @@ pub(super) async fn offsets(
     }
     for (leader, places) in others {
         if let Err(error) = ask(manager, leader, &places, &mut ends).await {
-            tracing::debug!(%leader, %error, "the lag of share groups is not known: the leader does not answer");
+            tracing::debug!(%leader, %error, "share group lag is unknown: no response from the partition leader");
         }
         for (place, _) in places {
             ends.entry(place).or_insert(Err(ErrorCode::NetworkException));

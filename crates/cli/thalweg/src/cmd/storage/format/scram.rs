@@ -34,12 +34,12 @@ pub(super) fn parse(text: &str) -> Result<NewUser, String> {
     let value = |word: &str| values(inner).find(|(name, _)| *name == word).map(|(_, value)| value);
     let name = value("name=").filter(|name| !name.is_empty()).ok_or_else(wrong)?.to_owned();
     if ["*", "ANONYMOUS"].contains(&name.as_str()) {
-        return Err(format!("{name} stands for other users and cannot log in: take another name"));
+        return Err(format!("{name} is a reserved name and cannot authenticate; choose another name"));
     }
     let iterations = value("iterations=").map_or(Ok(ITERATIONS_MIN), str::parse).map_err(|_| wrong())?;
     let rounds = Some(iterations).filter(|rounds| (ITERATIONS_MIN..=ITERATIONS_MAX).contains(rounds));
     let rounds = rounds.and_then(|rounds| NonZeroU32::new(rounds.unsigned_abs()));
-    let rounds = rounds.ok_or_else(|| format!("iterations must be {ITERATIONS_MIN} to {ITERATIONS_MAX}"))?;
+    let rounds = rounds.ok_or_else(|| format!("iterations must be between {ITERATIONS_MIN} and {ITERATIONS_MAX}"))?;
     let decoded =
         |word: &str| value(word).map(|text| STANDARD.decode(text).map_err(|_| format!("{word} is not base64")));
     let salt = decoded("salt=").transpose()?;
@@ -52,7 +52,7 @@ pub(super) fn parse(text: &str) -> Result<NewUser, String> {
             let salt = salt.ok_or("saltedpassword needs the salt that it was made with")?;
             ScramCredential::of_salted_password(hash, &salted?, salt, iterations)
         }
-        _ => return Err("either a password or a saltedpassword is needed".to_owned()),
+        _ => return Err("specify either password or saltedpassword".to_owned()),
     };
     Ok(NewUser { name, hash, credential })
 }
